@@ -170,6 +170,7 @@ impl<'a> Attempts<'a> {
     }
 
     async fn attempt_within(&mut self, limit: Duration, send: SendOnce<'_>) -> Result<AnyAnswer, (Failure, Status)> {
+        self.client.check_headers().map_err(|refusal| (Failure::Final, refusal))?;
         let (endpoint, limit) = self.begin(limit).await?;
         let mut request = Request::new(());
         request.metadata_mut().clone_from(&self.client.headers);
@@ -230,7 +231,10 @@ impl<'a> Attempts<'a> {
 
     fn failed(&mut self, endpoint: &Endpoint, call: InFlight<'_>, status: Status) -> (Failure, Status) {
         let failure = Failure::of(&status);
-        call.end(Some(failure), false);
+        // A node or a proxy may have rejected the caller's headers. The health watch notices a broken connection.
+        if failure != Failure::Unknown(None) || self.client.headers.is_empty() {
+            call.end(Some(failure), false);
+        }
         if matches!(failure, Failure::NotSent | Failure::Unusable) {
             self.unusable += u32::from(failure == Failure::Unusable);
             self.unreached.note(&endpoint.url, innermost(&status));
@@ -250,7 +254,11 @@ impl<'a> Attempts<'a> {
 
     fn timed_out(&mut self, endpoint: &Endpoint, call: InFlight<'_>, limit: Duration) -> (Failure, Status) {
         let failure = Failure::Unknown(None);
-        call.end(Some(failure), true);
+        if self.deadline < ATTEMPT_MIN {
+            call.end_early();
+        } else {
+            call.end(Some(failure), true);
+        }
         self.reached = true;
         self.maybe_done = true;
         let text = format!("{} gave no answer within {} ms", endpoint.url, limit.as_millis());

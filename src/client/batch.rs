@@ -34,6 +34,8 @@ use andante_api::{
 
 /// Estimated memory of an event beside its token: the event, its receipt, its queue entries.
 const OVERHEAD_BYTES: usize = 256;
+/// No valid token is longer.
+const TOKEN_BYTES_MAX: usize = 64;
 
 /// The configuration of an [`OutcomeBatcher`]. Values out of range are clamped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -234,10 +236,12 @@ impl OutcomeBatcher {
 
     fn enqueue(
         &self,
-        event: OutcomeEvent,
+        mut event: OutcomeEvent,
         permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
     ) -> Result<Receipt, OutcomeEvent> {
         let (receipt, result) = oneshot::channel();
+        // A token that is too long stays invalid, but can no longer make a node refuse the whole batch for its size.
+        event.token.truncate(TOKEN_BYTES_MAX + 1);
         let pending = Pending::new(event, self.leftovers.upgrade());
         match self.queue.send(Message::Item(Item { pending, receipt, _permits: permits })) {
             Ok(()) => Ok(Receipt(result)),

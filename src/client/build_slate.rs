@@ -11,8 +11,8 @@ use super::{CallError, Client, HoldOut, RankRequest, RankedTrack, Slate, candida
 
 impl Client {
     /// Returns the slate of this size, which a node builds in one call. It cannot fail. If the call fails or is refused,
-    /// the slate has no promotion, and [`Slate::error`] says why. After a call has got no answer, further ones return at
-    /// once until the cluster is back. The deadline is that of a claim.
+    /// the slate has no promotion, and [`Slate::error`] says why. While the cluster is down, calls return at once.
+    /// The deadline is that of a claim.
     ///
     /// If `hold_out` selects the listener, no track is lifted. Pass `&HoldOut::default()` to hold out nobody.
     ///

@@ -2,12 +2,19 @@
 
 use std::sync::Arc;
 
-use tonic::metadata::{AsciiMetadataKey, AsciiMetadataValue};
+use tonic::{
+    Status,
+    metadata::{AsciiMetadataKey, AsciiMetadataValue},
+};
 
 use super::{Client, home::CLUSTER};
 
 /// The client or gRPC sets these headers, and all that begin with `grpc-`.
 const RESERVED: [&str; 5] = ["authorization", CLUSTER, "content-type", "te", "user-agent"];
+/// No node accepts more. A node answers far larger headers by closing the connection, which other calls share.
+const HEADER_BYTES_MAX: usize = 16 << 10;
+/// HTTP/2 counts this much for each header, beside its name and value.
+const OVERHEAD_BYTES: usize = 32;
 
 /// A header cannot be sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +26,7 @@ pub struct InvalidHeader {
 
 impl Client {
     /// The same client and connections, with one more header in each call. It is cheap enough to make for every request,
-    /// for example to pass on a `traceparent`.
+    /// for example to pass on a `traceparent`. A call is refused if these headers have more than 16 KiB together.
     ///
     /// # Errors
     /// The name is malformed or reserved, or the value is not printable ASCII.
@@ -34,5 +41,16 @@ impl Client {
         let mut client = self.clone();
         Arc::make_mut(&mut client.headers).insert(key, value);
         Ok(client)
+    }
+
+    /// Refuses added headers that are too large to send.
+    pub(super) fn check_headers(&self) -> Result<(), Status> {
+        let headers: &http::HeaderMap = (*self.headers).as_ref();
+        let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + OVERHEAD_BYTES).sum();
+        if bytes > HEADER_BYTES_MAX {
+            let problem = format!("the added headers must have at most {HEADER_BYTES_MAX} bytes, but have {bytes}");
+            return Err(Status::invalid_argument(problem));
+        }
+        Ok(())
     }
 }

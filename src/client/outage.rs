@@ -1,45 +1,57 @@
 //! Lets slates fail at once while the cluster is down. This is a circuit breaker whose probes run in the background,
 //! so that no listener waits for one.
+//!
+//! An ordinary call that gets no answer begins an outage. A call with added headers, a short deadline or a huge request
+//! may have caused its own failure, so the outage then begins only if a probe fails too. Any answer ends the outage.
 
-use std::{sync::Arc, time::Duration};
-
-use andante_api::{
-    CANDIDATES_MAX,
-    v1::{BuildSlateRequest, BuildSlateResponse, ScoreRequest, ScoreResponse},
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
 };
+
+use andante_api::v1::{BuildSlateRequest, BuildSlateResponse, ScoreRequest, ScoreResponse};
+use andante_env::Opaque;
 use parking_lot::Mutex;
+use tonic::{Code, metadata::MetadataMap};
 
-use super::{CallError, Client, Deadlines};
+use super::{CallError, Client, Deadlines, Shared};
 
-/// The pause between two probes. It bounds the load on a cluster that is recovering.
+/// The pause between two rounds of probes. It bounds the load on a cluster that is recovering.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// No valid request is larger.
+const ORDINARY_BYTES_MAX: usize = 128 << 10;
 
-/// The error that began the current outage.
-pub(super) type Outage = Arc<Mutex<Option<CallError>>>;
+pub(super) type Outage = Arc<Mutex<State>>;
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The error of the first call that has failed since the latest answer.
+    cause: Option<CallError>,
+    is_down: bool,
+    is_probing: bool,
+    /// The headers of the latest call that the outage has turned away. A proxy may need them to route a probe.
+    route: Option<Arc<MetadataMap>>,
+}
 
 /// Ends the outage however its probes end, even if their runtime shuts down.
 struct Ending(Outage);
 
 impl Drop for Ending {
     fn drop(&mut self) {
-        *self.0.lock() = None;
+        *self.0.lock() = State::default();
     }
 }
 
-/// A call that shows whether the cluster is back.
-enum Probe {
-    Score(ScoreRequest),
-    Slate(BuildSlateRequest),
-}
-
 impl Client {
-    /// Scores a request. If no node answers it, later calls return the same error at once until one answers a probe.
+    /// Scores a request. During an outage, it returns the error that began the outage at once.
     pub(super) async fn score_unless_down(&self, request: ScoreRequest) -> Result<ScoreResponse, CallError> {
         self.check_outage()?;
-        let reply = self.score(request.clone()).await;
-        if reply.as_ref().is_err_and(|error| self.begins_outage(error)) {
-            // A dry run takes the same path through a node, but does not count as traffic.
-            self.probe_until_answered(Probe::Score(ScoreRequest { offers: false, dry_run: true, ..request }));
+        let request_bytes =
+            text_bytes([&request.request_id, &request.listener_id, &request.surface, &request.market, &request.model]);
+        let reply = self.score(request).await;
+        match &reply {
+            Ok(_) => self.record_answer(),
+            Err(error) => self.record_failure(error, request_bytes, self.deadlines.score, Deadlines::default().score),
         }
         reply
     }
@@ -48,48 +60,99 @@ impl Client {
     pub(super) async fn slate_unless_down(&self, request: BuildSlateRequest) -> Result<BuildSlateResponse, CallError> {
         self.check_outage()?;
         let reply = self.request_slate(&request).await;
-        if reply.as_ref().is_err_and(|error| self.begins_outage(error)) {
-            // At this depth no candidate is promoted, so the probe reserves nothing.
-            let organic_depth = CANDIDATES_MAX as u32;
-            self.probe_until_answered(Probe::Slate(BuildSlateRequest { organic_depth, ..request }));
+        match &reply {
+            Ok(_) => self.record_answer(),
+            Err(error) => {
+                let request_bytes = text_bytes([
+                    &request.request_id,
+                    &request.listener_id,
+                    &request.surface,
+                    &request.market,
+                    &request.model,
+                ]);
+                self.record_failure(error, request_bytes, self.deadlines.claim, Deadlines::default().claim);
+            }
         }
         reply
     }
 
     fn check_outage(&self) -> Result<(), CallError> {
-        self.shared.outage.lock().clone().map_or(Ok(()), Err)
+        let mut outage = self.shared.outage.lock();
+        if !outage.is_down {
+            return Ok(());
+        }
+        if !self.headers.is_empty() {
+            outage.route = Some(Arc::clone(&self.headers));
+        }
+        outage.cause.clone().map_or(Ok(()), Err)
     }
 
-    fn begins_outage(&self, error: &CallError) -> bool {
-        error.transient() && self.shared.outage.lock().replace(error.clone()).is_none()
+    fn record_answer(&self) {
+        let mut outage = self.shared.outage.lock();
+        outage.cause = None;
+        outage.is_down = false;
     }
 
-    fn probe_until_answered(&self, probe: Probe) {
-        let shared = Arc::downgrade(&self.shared);
-        let ending = Ending(Arc::clone(&self.shared.outage));
-        let least = Deadlines::default().score;
-        let deadlines = Deadlines {
-            score: self.deadlines.score.max(least),
-            claim: self.deadlines.claim.max(least),
-            ..self.deadlines
+    /// Notes a call without an answer, and starts the probes. They get at least the call's default deadline.
+    fn record_failure(&self, error: &CallError, request_bytes: usize, deadline: Duration, default: Duration) {
+        if !error.transient() {
+            return;
+        }
+        let is_ordinary =
+            self.headers.is_empty() && deadline >= Deadlines::default().score && request_bytes <= ORDINARY_BYTES_MAX;
+        let was_probing = {
+            let mut outage = self.shared.outage.lock();
+            outage.cause.get_or_insert_with(|| error.clone());
+            outage.is_down |= is_ordinary;
+            std::mem::replace(&mut outage.is_probing, true)
         };
-        // A proxy may need them to route the probe.
-        let headers = Arc::clone(&self.headers);
-        tokio::spawn(async move {
-            let _ending = ending;
-            // The task holds the client only during a probe, so that it ends when the caller has dropped the client.
-            while let Some(shared) = shared.upgrade() {
-                let client = Self { shared, deadlines, fail_fast: true, headers: Arc::clone(&headers) };
-                let reply = match &probe {
-                    Probe::Score(request) => client.score(request.clone()).await.map(drop),
-                    Probe::Slate(request) => client.request_slate(request).await.map(drop),
-                };
-                drop(client);
-                if !reply.is_err_and(|error| error.transient()) {
-                    return;
-                }
-                tokio::time::sleep(PROBE_PAUSE).await;
-            }
-        });
+        if !was_probing {
+            let ending = Ending(Arc::clone(&self.shared.outage));
+            tokio::spawn(probe_until_answered(Arc::downgrade(&self.shared), ending, deadline.max(default)));
+        }
+    }
+}
+
+/// The size of a request's texts. The client bounds its lists, so only these can make it huge.
+fn text_bytes(texts: [&str; 5]) -> usize {
+    texts.iter().map(|text| text.len()).sum()
+}
+
+async fn probe_until_answered(shared: Weak<Opaque<Shared>>, ending: Ending, deadline: Duration) {
+    let Ending(outage) = &ending;
+    while outage.lock().cause.is_some() && probe_fails(&shared, Arc::default(), deadline).await {
+        let route = {
+            let mut outage = outage.lock();
+            outage.is_down = outage.cause.is_some();
+            outage.route.take()
+        };
+        if let Some(route) = route
+            && !probe_fails(&shared, route, deadline).await
+        {
+            return;
+        }
+        tokio::time::sleep(PROBE_PAUSE).await;
+    }
+}
+
+/// Holds the client only during the probe, so that the probes end when the caller has dropped the client.
+async fn probe_fails(shared: &Weak<Opaque<Shared>>, headers: Arc<MetadataMap>, deadline: Duration) -> bool {
+    let Some(shared) = shared.upgrade() else { return false };
+    let client = Client { shared, deadlines: Deadlines::each(deadline), fail_fast: true, headers };
+    // A dry run takes the same path through a node as a real request, but does not count as traffic.
+    let probe = ScoreRequest {
+        listener_id: "probe".into(),
+        surface: "probe".into(),
+        market: "ZZ".into(),
+        track_ids: vec!["a".into()],
+        relevances: vec![1.0],
+        dry_run: true,
+        ..ScoreRequest::default()
+    };
+    match client.score(probe).await {
+        Ok(_) => false,
+        // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
+        Err(CallError::Refused(status)) => status.code() == Code::Unimplemented,
+        Err(_) => true,
     }
 }

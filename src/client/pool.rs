@@ -231,6 +231,12 @@ impl InFlight<'_> {
         self.endpoint.mark_answering();
     }
 
+    /// Notes that the caller gave up sooner than a healthy node has to answer. Only the call's latency counts.
+    pub(super) fn end_early(self) {
+        let now = self.endpoint.clock.monotonic_micros();
+        self.endpoint.latency.lock().add(now.saturating_sub(self.begun_micros) as f64, now);
+    }
+
     /// Notes the call's result. `timed_out`: there was no answer.
     pub(super) fn end(self, failure: Option<Failure>, timed_out: bool) {
         let endpoint = self.endpoint;

@@ -129,8 +129,8 @@ impl Client {
     }
 
     /// Requests offers, claims those that move a track into a slate of this size, and returns that slate. It cannot
-    /// fail. If a call fails or is refused, the slate has no promotion, and [`Slate::error`] says why. After a request
-    /// for offers has got no answer, further calls return at once until the cluster is back.
+    /// fail. If a call fails or is refused, the slate has no promotion, and [`Slate::error`] says why. While the
+    /// cluster is down, calls return at once.
     ///
     /// If `hold_out` selects the listener, no track is lifted. The offers that would have been placed are claimed as
     /// hold-outs instead. Pass `&HoldOut::default()` to hold out nobody.

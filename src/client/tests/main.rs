@@ -1,5 +1,6 @@
 //! The client library against nodes with scripted answers.
 
+mod callers;
 mod hold_outs;
 mod offers;
 mod reversals;

@@ -14,7 +14,7 @@ use andante_api::v1::{
 use andante_virtual_time::{PipeListener, wait_a_moment};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 /// One answer.
@@ -41,8 +41,12 @@ pub(crate) struct Seen {
     pub(crate) trace_parents: Vec<String>,
 }
 
+/// Gets the `traceparent` and the request of a Score, and returns the code with which it fails, if it does.
+type Screen = Box<dyn Fn(Option<&str>, &v1::ScoreRequest) -> Option<Code> + Send>;
+
 #[derive(Default)]
 struct State {
+    screen: Option<Screen>,
     seen: Seen,
     scores: VecDeque<Answer<v1::ScoreResponse>>,
     claims: VecDeque<Answer<Vec<v1::ClaimResult>>>,
@@ -117,6 +121,14 @@ impl Scripted {
         self.held.send_replace(held);
     }
 
+    /// Fails some scores before the script answers them, as a proxy does.
+    pub(crate) fn screen_scores(
+        &self,
+        screen: impl Fn(Option<&str>, &v1::ScoreRequest) -> Option<Code> + Send + 'static,
+    ) {
+        self.state.lock().unwrap().screen = Some(Box::new(screen));
+    }
+
     /// Scores are never answered.
     pub(crate) fn ignore_scores(&self) {
         *self.silent.lock().unwrap() = true;
@@ -186,6 +198,12 @@ impl score::ScoreService for Handlers {
             seen.scores += 1;
             seen.last_score = request.get_ref().clone();
         });
+        let trace_parent = request.metadata().get("traceparent").map(|value| value.to_str().unwrap());
+        let code =
+            self.state.lock().unwrap().screen.as_ref().and_then(|screen| screen(trace_parent, request.get_ref()));
+        if let Some(code) = code {
+            return Err(Status::new(code, "screened"));
+        }
         if *self.silent.lock().unwrap() {
             std::future::pending::<()>().await;
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use andante_api::v1::{ClaimResult, ClaimStatus, Offer, Placement, ScoreRequest, ScoreResponse};
-use andante_client::{CallError, Deadlines, HoldOut, ListenerHistory, RankRequest, RankedTrack, Ranking, Slate};
+use andante_client::{CallError, HoldOut, ListenerHistory, RankRequest, RankedTrack, Ranking, Slate};
 use andante_virtual_time::wait_a_moment;
 use tokio::time::timeout;
 use tonic::Status;
@@ -156,8 +156,7 @@ async fn during_an_outage_no_call_waits_and_a_probe_ends_it() {
     let request = candidates();
     let nobody = HoldOut::default();
     node.ignore_scores();
-    let hasty = client.with_deadlines(Deadlines::each(Duration::from_millis(50)));
-    assert!(hasty.promote(&request, 2, &nobody).await.unwrap_err().transient());
+    assert!(client.promote(&request, 2, &nobody).await.unwrap_err().transient());
     // A timeout of zero passes only if the call is ready when it is first polled.
     let slate = timeout(Duration::ZERO, client.slate(&request, 2, &nobody)).await.unwrap();
     assert_eq!((ids(&slate.tracks), slate.error.is_some()), (vec!["a", "b"], true));

@@ -1,0 +1,100 @@
+//! One caller's headers, deadline or request never affect the calls of another.
+
+use std::time::Duration;
+
+use andante_api::{MESSAGE_BYTES_MAX, v1::OutcomeEvent};
+use andante_client::{BatcherConfig, CallError, Client, Deadlines, HoldOut, OutcomeBatcher, RankRequest};
+use andante_virtual_time::wait_a_moment;
+use tokio::time::timeout;
+use tonic::Code;
+
+use crate::{AMPLE, client, event, offers::candidates, request, scripted::Scripted};
+
+async fn promote(client: &Client, request: &RankRequest) -> Result<(), CallError> {
+    client.promote(request, 2, &HoldOut::default()).await.map(drop)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_causes_its_own_failure_begins_no_outage() {
+    let node = Scripted::start().await;
+    node.screen_scores(|trace_parent, request| {
+        let is_odd = trace_parent.is_some() || request.listener_id.len() > 100;
+        is_odd.then_some(Code::Internal)
+    });
+    let client = client(&[&node]);
+    let odd_calls = [
+        (client.with_header("traceparent", "odd").unwrap(), candidates()),
+        (client.with_deadlines(Deadlines::each(Duration::from_millis(1))), candidates()),
+        (client.clone(), RankRequest { listener_id: "x".repeat(200_000), ..candidates() }),
+    ];
+    for (caller, request) in odd_calls {
+        assert!(promote(&caller, &request).await.unwrap_err().transient());
+        promote(&client, &candidates()).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_begins_and_ends_behind_a_proxy_that_routes_by_a_header() {
+    for without_route in [Code::Unavailable, Code::Unimplemented] {
+        let node = Scripted::start().await;
+        node.screen_scores(move |route, _| route.is_none().then_some(without_route));
+        let routed = client(&[&node]).with_header("traceparent", "route").unwrap();
+        let request = candidates();
+        node.ignore_scores();
+        let outage = async {
+            // A timeout of zero passes only if the call is ready when it is first polled.
+            while timeout(Duration::ZERO, promote(&routed, &request)).await.is_err() {
+                promote(&routed, &request).await.unwrap_err();
+            }
+        };
+        timeout(AMPLE, outage).await.unwrap();
+
+        node.answer_scores();
+        let recovery = async {
+            while promote(&routed, &request).await.is_err() {
+                wait_a_moment().await;
+            }
+        };
+        timeout(AMPLE, recovery).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_keeps_its_calls_after_it_has_failed_those_with_an_odd_header() {
+    let nodes = [Scripted::start().await, Scripted::start().await];
+    nodes[0].screen_scores(|trace_parent, _| trace_parent.map(|_| Code::Internal));
+    let client = client(&[&nodes[0], &nodes[1]]);
+    let odd = client.with_header("traceparent", "odd").unwrap();
+    // The second node is slow once, so the client prefers the first one unless it has ejected that.
+    nodes[1].ignore_scores();
+    while nodes[1].seen(|seen| seen.scores) == 0 {
+        let _unanswered = client.score(request(1)).await;
+    }
+    nodes[1].answer_scores();
+    for _ in 0..5 {
+        odd.score(request(1)).await.unwrap_err();
+        client.score(request(1)).await.unwrap();
+    }
+    assert_eq!(nodes[1].seen(|seen| seen.scores), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn headers_that_would_break_the_shared_connection_are_not_sent() {
+    let node = Scripted::start().await;
+    let value = "x".repeat(9_000);
+    let odd = client(&[&node]).with_header("a", &value).unwrap().with_header("b", &value).unwrap();
+    let error = odd.score(request(0)).await.unwrap_err();
+    assert!(matches!(&error, CallError::Refused(status) if status.code() == Code::InvalidArgument), "{error}");
+    assert_eq!(node.seen(|seen| seen.scores), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_huge_token_does_not_make_its_batch_too_large() {
+    let node = Scripted::start().await;
+    let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig::default());
+    batcher.send(OutcomeEvent { token: vec![1; MESSAGE_BYTES_MAX], ..event(1) }).await.unwrap();
+    batcher.send(event(2)).await.unwrap();
+    batcher.close().await;
+    let lengths = node.seen(|seen| seen.reports.concat().iter().map(|event| event.token.len()).collect::<Vec<_>>());
+    assert_eq!(lengths, [65, 1]);
+}
