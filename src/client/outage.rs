@@ -51,7 +51,7 @@ impl Client {
         let reply = self.score(request).await;
         match &reply {
             Ok(_) => self.record_answer(),
-            Err(error) => self.record_failure(error, request_bytes, self.deadlines.score, Deadlines::default().score),
+            Err(error) => self.record_failure(error, request_bytes, self.deadlines.score, None),
         }
         reply
     }
@@ -70,7 +70,7 @@ impl Client {
                     &request.market,
                     &request.model,
                 ]);
-                self.record_failure(error, request_bytes, self.deadlines.claim, Deadlines::default().claim);
+                self.record_failure(error, request_bytes, self.deadlines.claim, Some(&request));
             }
         }
         reply
@@ -93,8 +93,14 @@ impl Client {
         outage.is_down = false;
     }
 
-    /// Notes a call without an answer, and starts the probes. They get at least the call's default deadline.
-    fn record_failure(&self, error: &CallError, request_bytes: usize, deadline: Duration, default: Duration) {
+    /// Notes a call without an answer, and starts the probes. `slate` is the call's request if it asked for a slate.
+    fn record_failure(
+        &self,
+        error: &CallError,
+        request_bytes: usize,
+        deadline: Duration,
+        slate: Option<&BuildSlateRequest>,
+    ) {
         if !error.transient() {
             return;
         }
@@ -108,7 +114,13 @@ impl Client {
         };
         if !was_probing {
             let ending = Ending(Arc::clone(&self.shared.outage));
-            tokio::spawn(probe_until_answered(Arc::downgrade(&self.shared), ending, deadline.max(default)));
+            let default = if slate.is_some() { Deadlines::default().claim } else { Deadlines::default().score };
+            let probe = Probe {
+                shared: Arc::downgrade(&self.shared),
+                deadline: deadline.max(default),
+                slate: slate.filter(|_| request_bytes <= ORDINARY_BYTES_MAX).map(slate_probe),
+            };
+            tokio::spawn(probe_until_answered(probe, ending));
         }
     }
 }
@@ -118,16 +130,29 @@ fn text_bytes(texts: [&str; 5]) -> usize {
     texts.iter().map(|text| text.len()).sum()
 }
 
-async fn probe_until_answered(shared: Weak<Opaque<Shared>>, ending: Ending, deadline: Duration) {
+/// The smallest slate of a request's surface and market. It has no room for a promoted track.
+fn slate_probe(failed: &BuildSlateRequest) -> BuildSlateRequest {
+    BuildSlateRequest {
+        listener_id: "probe".into(),
+        surface: failed.surface.clone(),
+        market: failed.market.clone(),
+        track_ids: vec!["a".into()],
+        relevances: vec![1.0],
+        slate_length: 1,
+        ..BuildSlateRequest::default()
+    }
+}
+
+async fn probe_until_answered(probe: Probe, ending: Ending) {
     let Ending(outage) = &ending;
-    while outage.lock().cause.is_some() && probe_fails(&shared, Arc::default(), deadline).await {
+    while outage.lock().cause.is_some() && probe.fails(Arc::default()).await {
         let route = {
             let mut outage = outage.lock();
             outage.is_down = outage.cause.is_some();
             outage.route.take()
         };
         if let Some(route) = route
-            && !probe_fails(&shared, route, deadline).await
+            && !probe.fails(route).await
         {
             return;
         }
@@ -135,24 +160,40 @@ async fn probe_until_answered(shared: Weak<Opaque<Shared>>, ending: Ending, dead
     }
 }
 
-/// Holds the client only during the probe, so that the probes end when the caller has dropped the client.
-async fn probe_fails(shared: &Weak<Opaque<Shared>>, headers: Arc<MetadataMap>, deadline: Duration) -> bool {
-    let Some(shared) = shared.upgrade() else { return false };
-    let client = Client { shared, deadlines: Deadlines::each(deadline), fail_fast: true, headers };
-    // A dry run takes the same path through a node as a real request, but does not count as traffic.
-    let probe = ScoreRequest {
-        listener_id: "probe".into(),
-        surface: "probe".into(),
-        market: "ZZ".into(),
-        track_ids: vec!["a".into()],
-        relevances: vec![1.0],
-        dry_run: true,
-        ..ScoreRequest::default()
-    };
-    match client.score(probe).await {
-        Ok(_) => false,
-        // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
-        Err(CallError::Refused(status)) => status.code() == Code::Unimplemented,
-        Err(_) => true,
+/// A call that shows whether the cluster is back. It uses the method that has failed, because a node that reaches no shard
+/// refuses only slates, and a proxy may pass only one of the methods.
+struct Probe {
+    /// The probes end when the caller has dropped the client.
+    shared: Weak<Opaque<Shared>>,
+    deadline: Duration,
+    slate: Option<BuildSlateRequest>,
+}
+
+impl Probe {
+    async fn fails(&self, headers: Arc<MetadataMap>) -> bool {
+        let Some(shared) = self.shared.upgrade() else { return false };
+        let client = Client { shared, deadlines: Deadlines::each(self.deadline), fail_fast: true, headers };
+        if let Some(slate) = &self.slate {
+            match client.request_slate(slate).await {
+                Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {}
+                reply => return reply.is_err_and(|error| error.transient()),
+            }
+        }
+        // A dry run takes the same path through a node as a real request, but does not count as traffic.
+        let dry_run = ScoreRequest {
+            listener_id: "probe".into(),
+            surface: "probe".into(),
+            market: "ZZ".into(),
+            track_ids: vec!["a".into()],
+            relevances: vec![1.0],
+            dry_run: true,
+            ..ScoreRequest::default()
+        };
+        match client.score(dry_run).await {
+            Ok(_) => false,
+            // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
+            Err(CallError::Refused(status)) => status.code() == Code::Unimplemented,
+            Err(_) => true,
+        }
     }
 }

@@ -62,6 +62,8 @@ final class BuiltSlates {
             Retries.check(shown(call.build(node, request("anna"), Client.SCORE_DEADLINE)), "[a, b] true");
             Retries.check(shown(call.build(node, request("ben"), DEADLINE)), "[a, b] true");
             Retries.check(node.slates.stream().anyMatch(sent -> sent.getListenerId().equals("ben")), false);
+            // A node that reaches no shard still answers Score, so only a slate shows that the outage is over.
+            Callers.until(() -> node.slates.stream().anyMatch(sent -> sent.getListenerId().equals("probe")));
         }
     }
 

@@ -76,7 +76,7 @@ final class Callers {
         }
     }
 
-    private static void until(Callable<Boolean> condition) throws Exception {
+    static void until(Callable<Boolean> condition) throws Exception {
         Instant until = Instant.now().plus(DEADLINE);
         while (!condition.call()) {
             Retries.check(Instant.now().isBefore(until), true);

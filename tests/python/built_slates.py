@@ -49,7 +49,7 @@ class BuiltSlates(Blocking):
         probed = threading.Event()
 
         def answer(request, context):
-            if isinstance(request, ScoreRequest) and request.dry_run:
+            if request.listener_id == "probe":
                 probed.set()
             return give(LOST, request, context)
 
@@ -59,8 +59,10 @@ class BuiltSlates(Blocking):
         self.assertTrue(probed.wait(DEADLINE_S))
         self.assertEqual(
             {(type(request), request.listener_id) for request in requests},
-            {(BuildSlateRequest, "anna"), (ScoreRequest, "probe")},
+            {(BuildSlateRequest, "anna"), (BuildSlateRequest, "probe")},
         )
+        probe = requests[-1]
+        self.assertEqual((probe.surface, probe.slate_length, len(probe.track_ids)), (WHO["surface"], 1, 1))
 
 
 class AsyncBuiltSlates(Asyncio, BuiltSlates):

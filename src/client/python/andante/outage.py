@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
+from functools import partial
 
 import grpc
 
@@ -20,6 +21,8 @@ PROBE = ScoreRequest(listener_id="probe", surface="probe", market="ZZ", track_id
 # A call with a shorter deadline or a larger request may fail on a healthy cluster. No valid request is larger.
 ORDINARY_DEADLINE_S = 0.25
 ORDINARY_BYTES_MAX = 128 << 10
+
+BuildSlate = Callable[[BuildSlateRequest, float], Awaitable[object]]
 
 
 class Outage:
@@ -55,29 +58,37 @@ class Outage:
                 self._is_down = False
 
     def record_failure(
-        self, cause: TransientError, request: ScoreRequest | BuildSlateRequest, deadline_s: float, default_s: float
+        self,
+        cause: TransientError,
+        request: ScoreRequest | BuildSlateRequest,
+        deadline_s: float,
+        default_s: float,
+        build: BuildSlate | None = None,
     ) -> None:
-        """Notes a call without an answer, and starts the probes. They get at least the call's default deadline."""
-        is_ordinary = (
-            not added_headers() and deadline_s >= ORDINARY_DEADLINE_S and request.ByteSize() <= ORDINARY_BYTES_MAX
-        )
+        """Notes a call without an answer, and starts the probes. They get at least the call's default deadline.
+
+        A call for a slate passes its method as `build`.
+        """
+        is_small = request.ByteSize() <= ORDINARY_BYTES_MAX
+        is_ordinary = not added_headers() and deadline_s >= ORDINARY_DEADLINE_S and is_small
+        probe = partial(self._probe, request, build if is_small else None, max(deadline_s, default_s))
         with self._lock:
             self._cause = self._cause or cause
             if not self._is_probing:
-                self._is_probing = self._nodes.spawn(lambda: self._probe_until_answered(max(deadline_s, default_s)))
+                self._is_probing = self._nodes.spawn(lambda: self._probe_until_answered(probe))
             if is_ordinary and self._is_probing:
                 self._is_down = True
 
-    async def _probe_until_answered(self, deadline_s: float) -> None:
+    async def _probe_until_answered(self, probe: Callable[[Metadata], Awaitable[bool]]) -> None:
         try:
             # ValueError means that the client was closed.
             with suppress(ValueError):
-                while self._cause and not await self._is_answered((), deadline_s):
+                while self._cause and not await probe(()):
                     with self._lock:
                         self._is_down = self._cause is not None
                     route = self._route
                     self._route = ()
-                    if route and await self._is_answered(route, deadline_s):
+                    if route and await probe(route):
                         return
                     await self._nodes.sleep(PROBE_PAUSE_S)
         finally:
@@ -87,15 +98,42 @@ class Outage:
                 self._is_probing = False
                 self._route = ()
 
-    async def _is_answered(self, headers: Metadata, deadline_s: float) -> bool:
-        try:
-            with ExitStack() as blocks:
-                for name, value in headers:
-                    blocks.enter_context(header(name, value))
-                await self._score(PROBE, deadline_s)
-        except TransientError:
-            return False
-        except RefusedError as refusal:
-            # A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
-            return refusal.code() is not grpc.StatusCode.UNIMPLEMENTED
-        return True
+    async def _probe(
+        self, failed: ScoreRequest | BuildSlateRequest, build: BuildSlate | None, deadline_s: float, headers: Metadata
+    ) -> bool:
+        """Returns whether a node answers.
+
+        The probe uses the method that has failed, because a node that reaches no shard refuses only slates, and a proxy
+        may pass only one of the methods.
+        """
+        with ExitStack() as blocks:
+            for name, value in headers:
+                blocks.enter_context(header(name, value))
+            is_answered = await _is_answered(build(_slate_probe(failed), deadline_s)) if build else None
+            if is_answered is None:
+                # Every node has this method, so UNIMPLEMENTED then comes from a proxy.
+                is_answered = await _is_answered(self._score(PROBE, deadline_s))
+        return bool(is_answered)
+
+
+def _slate_probe(failed: ScoreRequest | BuildSlateRequest) -> BuildSlateRequest:
+    """Returns the smallest slate of a request's surface and market. It has no room for a promoted track."""
+    return BuildSlateRequest(
+        listener_id="probe",
+        surface=failed.surface,
+        market=failed.market,
+        track_ids=["a"],
+        relevances=[1],
+        slate_length=1,
+    )
+
+
+async def _is_answered(call: Awaitable[object]) -> bool | None:
+    """A refusal is an answer too. The result is None if the server does not have the method."""
+    try:
+        await call
+    except TransientError:
+        return False
+    except RefusedError as refusal:
+        return None if refusal.code() is grpc.StatusCode.UNIMPLEMENTED else True
+    return True

@@ -105,14 +105,18 @@ class SlateCalls(ScoreCalls):
             **fields,
         )
 
+    async def _request_slate(self, request: BuildSlateRequest, deadline_s: float) -> BuildSlateResponse:
+        # Only the reply that is played can bill, so a lost one may be requested again.
+        reply: BuildSlateResponse = await repeat(
+            self._nodes, self._build, request, Effect.IDEMPOTENT, deadline_s, is_urgent=True
+        )
+        return reply
+
     async def _build_or_begin_outage(self, request: BuildSlateRequest, deadline_s: float) -> BuildSlateResponse:
         try:
-            # Only the reply that is played can bill, so a lost one may be requested again.
-            reply: BuildSlateResponse = await repeat(
-                self._nodes, self._build, request, Effect.IDEMPOTENT, deadline_s, is_urgent=True
-            )
+            reply = await self._request_slate(request, deadline_s)
         except TransientError as error:
-            self._outage.record_failure(error, request, deadline_s, CLAIM_DEADLINE_S)
+            self._outage.record_failure(error, request, deadline_s, CLAIM_DEADLINE_S, self._request_slate)
             raise
         self._outage.record_answer()
         return reply

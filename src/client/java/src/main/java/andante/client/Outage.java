@@ -1,6 +1,8 @@
 package andante.client;
 
+import andante.v1.BuildSlateRequest;
 import andante.v1.ScoreRequest;
+import andante.v1.SlateServiceGrpc;
 import com.google.protobuf.Message;
 import io.grpc.Context;
 import io.grpc.Deadline;
@@ -9,6 +11,7 @@ import io.grpc.StatusRuntimeException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 
 /**
@@ -76,15 +79,17 @@ final class Outage {
         if (cause == null) {
             cause = error;
         }
+        boolean isSmall = request.getSerializedSize() <= ORDINARY_BYTES_MAX;
         if (!isProbing) {
             Duration probeDeadline = Collections.max(List.of(deadline, byDefault));
-            Thread thread = new Thread(() -> probeUntilAnswered(probeDeadline), "andante-probe");
+            BuildSlateRequest slate = request instanceof BuildSlateRequest failed && isSmall ? slateProbe(failed) : null;
+            Thread thread = new Thread(() -> probeUntilAnswered(slate, probeDeadline), "andante-probe");
             thread.setDaemon(true);
             thread.start();
             isProbing = true;
         }
         boolean hadTime = deadline.compareTo(Client.SCORE_DEADLINE) >= 0 && !isCutShort();
-        if (caller == plain && hadTime && request.getSerializedSize() <= ORDINARY_BYTES_MAX) {
+        if (caller == plain && hadTime && isSmall) {
             isDown = true;
         }
     }
@@ -97,14 +102,26 @@ final class Outage {
             || Thread.currentThread().isInterrupted();
     }
 
-    private void probeUntilAnswered(Duration deadline) {
+    /** Returns the smallest slate of a request's surface and market. It has no room for a promoted track. */
+    private static BuildSlateRequest slateProbe(BuildSlateRequest failed) {
+        return BuildSlateRequest.newBuilder()
+            .setListenerId("probe")
+            .setSurface(failed.getSurface())
+            .setMarket(failed.getMarket())
+            .addTrackIds("a")
+            .addRelevances(1)
+            .setSlateLength(1)
+            .build();
+    }
+
+    private void probeUntilAnswered(BuildSlateRequest slate, Duration deadline) {
         try {
-            while (cause != null && !plain.isClosed() && !isAnswered(plain, deadline)) {
+            while (cause != null && !plain.isClosed() && !isAnswered(plain, slate, deadline)) {
                 synchronized (this) {
                     isDown = cause != null;
                 }
                 Client routed = route.getAndSet(null);
-                if (routed != null && isAnswered(routed, deadline)) {
+                if (routed != null && isAnswered(routed, slate, deadline)) {
                     return;
                 }
                 Thread.sleep(PROBE_PAUSE_MS);
@@ -120,7 +137,24 @@ final class Outage {
         }
     }
 
-    private static boolean isAnswered(Client client, Duration deadline) {
+    /**
+     * Probes with the method that has failed, because a node that reaches no shard refuses only slates, and a proxy may
+     * pass only one of the methods. {@code slate} is null unless a slate has failed.
+     */
+    private static boolean isAnswered(Client client, BuildSlateRequest slate, Duration deadline) {
+        if (slate != null) {
+            try {
+                SlateServiceGrpc.newBlockingStub(client.channel())
+                    .withWaitForReady()
+                    .withDeadlineAfter(deadline.toMillis(), TimeUnit.MILLISECONDS)
+                    .buildSlate(slate);
+                return true;
+            } catch (StatusRuntimeException e) {
+                if (e.getStatus().getCode() != Status.Code.UNIMPLEMENTED) {
+                    return !Client.REPEATED.contains(e.getStatus().getCode());
+                }
+            }
+        }
         try {
             client.score(PROBE, deadline);
             return true;
