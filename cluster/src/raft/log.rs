@@ -355,15 +355,16 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
             ids.last = last_log_id.filter(|id| ids.purged.is_none_or(|purged| purged.index < id.index));
         }
         let kept = last_log_id.map(|id| id.index);
-        let inner = self.0.clone();
-        let generation = inner.gate.lower(kept);
-        // Not awaited: the store keeps the order, so the flush of any later entry covers the truncation, and nothing
-        // depends on it before.
-        let done = move |result: io::Result<()>| match result {
-            Ok(()) => inner.gate.raise(generation, kept),
-            Err(e) => inner.fatal.fail(format_args!("truncation of {} is not durable: {e}", inner.group)),
-        };
-        self.0.store.truncate_after(self.0.group, kept, Box::new(done));
+        let generation = self.0.gate.lower(kept);
+        // openraft may install a snapshot next, which goes to another file. If a crash kept that snapshot and the old tail
+        // of the log, the node could not start.
+        let (tx, rx) = oneshot::channel();
+        self.0.store.truncate_after(self.0.group, kept, Box::new(move |result| drop(tx.send(result))));
+        let result =
+            rx.await.unwrap_or_else(|_| Err(io::Error::other("the log store stopped before it had truncated the log")));
+        result
+            .inspect_err(|e| self.0.fatal.fail(format_args!("truncation of {} is not durable: {e}", self.0.group)))?;
+        self.0.gate.raise(generation, kept);
         Ok(())
     }
 
@@ -405,6 +406,22 @@ mod tests {
             log.give_up_successor(lost);
             assert_eq!(log.is_electing(), still_waits, "node {lost} is lost");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_truncation_returns_only_when_it_is_durable() {
+        let disk = MemoryStores::default().log;
+        let group = GroupId(1);
+        let mut log = GroupLog::open(disk.open(), group, RecoveredGroup::default(), Fatal::default()).expect("opens");
+        let log_id = |index: u64| openraft::testing::log_id::<TypeConfig>(1, 1, index);
+        let entries = (0..3).map(|index| Entry { log_id: log_id(index), payload: openraft::EntryPayload::Blank });
+        log.append(entries, IOFlushed::noop()).await.expect("appends");
+        disk.hold_flushes();
+        let mut truncation = std::pin::pin!(log.truncate_after(Some(log_id(0))));
+        assert!(tokio::time::timeout(Duration::from_secs(60), &mut truncation).await.is_err(), "it has not waited");
+        disk.release_flushes();
+        truncation.await.expect("truncates");
+        assert_eq!(disk.durable(group).len(), 1);
     }
 
     #[test]
