@@ -36,22 +36,23 @@ fn a_node_in_maintenance_keeps_its_replicas_and_leads_nothing_even_after_a_resta
     assert_eq!(exit(&cluster, &["cluster", "transfer", "0", "--to", &node]), Some(REFUSED));
 
     cluster.command(0, &["cluster", "can-stop", &node, "--wait", "2m"]);
+    assert_eq!(exit(&cluster, &["cluster", "can-stop", other]), Some(NOT_NOW), "two nodes would be down");
     assert!(cluster.terminate(2).success());
-    until("another stop to be unsafe", || {
-        (exit(&cluster, &["cluster", "can-stop", other]) == Some(NOT_NOW)).then_some(())
-    });
     // The restart also takes away rights that an earlier release had left on the data directory.
     let dir = cluster.members[2].data_dir.clone();
     fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).expect("the directory is ours");
     cluster.restart(2);
     assert_eq!(fs::metadata(&dir).expect("is there").permissions().mode() & 0o777, 0o700);
     assert!(cluster.members[2].get("/servingz").is_some_and(|response| response.starts_with("HTTP/1.1 200")));
-    cluster.command(0, &["cluster", "can-stop", "--wait", "2m"]);
     let status = cluster.until_status("the node to still lead nothing", is_idle);
     assert!(status.notes.iter().any(|note| note.text.contains("maintenance") && note.text.contains("new kernel")));
 
     cluster.command(0, &["cluster", "end-maintenance", &node]);
     assert!(cluster.until_balanced().shards.iter().any(|shard| shard.leader == id));
+
+    cluster.command(0, &["cluster", "can-stop", "--wait", "2m"]);
+    cluster.kill(2);
+    assert_eq!(exit(&cluster, &["cluster", "can-stop", other]), Some(NOT_NOW), "a node has just died");
 }
 
 #[test]

@@ -1311,6 +1311,9 @@ pub struct ReportResponse {
     /// Why automatic balancing waits. Only the directory's leader sets it.
     #[prost(string, tag = "7")]
     pub balancer_waits: ::prost::alloc::string::String,
+    /// The node has begun to stop. Programs before level 8 send false.
+    #[prost(bool, tag = "8")]
+    pub stopping: bool,
 }
 /// How a node reaches another one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

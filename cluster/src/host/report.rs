@@ -32,6 +32,7 @@ pub(super) async fn report(shared: &Arc<Shared>, probes: bool, deadline: Instant
         supported_level: shared.feature_level,
         unfit: shared.unfit(shared.node_id).map(|why| why.to_string()).unwrap_or_default(),
         balancer_waits: shared.balancer_waits.lock().clone(),
+        stopping: shared.leaders.is_leaving(shared.node_id),
     }
 }
 

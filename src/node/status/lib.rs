@@ -244,6 +244,8 @@ fn group_status(
     let mut replicas = replicas(leader, report, led, stuck);
     for replica in &mut replicas {
         replica.unfit = why_unfit(reports, replica.node_id).is_some();
+        // The leader's last contact with a replica may precede the end of that node's process.
+        replica.follows &= keeps_running(reports, replica.node_id, group);
     }
     let required = replication_factor.max(target.len() as u32);
     // The second of two nodes only copies: with a vote it could stop the first one.
@@ -288,6 +290,12 @@ fn replicas(leader: NodeId, report: &GroupReport, led: &LeaderReport, stuck: &St
     };
     let learners = led.learners.iter().filter(|id| !led.voters.contains(id));
     led.voters.iter().map(|id| replica(*id, true)).chain(learners.map(|id| replica(*id, false))).collect()
+}
+
+/// Whether a node has just reported that it runs its replica of a group, and is not about to stop.
+fn keeps_running(reports: &Reports, node: NodeId, group: GroupId) -> bool {
+    let Some(Ok(report)) = reports.get(&node) else { return false };
+    !report.stopping && report.groups.iter().any(|running| running.group == group.0)
 }
 
 /// Why a node is unfit to lead, as it has reported.

@@ -35,13 +35,22 @@ fn obstacle(nodes: &[NodeStatus], group: &ShardStatus, node: Option<NodeId>) -> 
     }
     let votes = |node: NodeId| voters(group).any(|voter| voter.node_id == node);
     // The group loses nothing with a node that has no vote in it.
-    let standard = if node.is_none_or(votes) { Standard::Reliable } else { Standard::InStep };
+    let loses_vote = node.is_none_or(votes);
+    let standard = if loses_vote { Standard::Reliable } else { Standard::InStep };
+    // Whoever has put a node into maintenance may stop it at any moment.
+    let resting: Vec<NodeId> =
+        nodes.iter().filter(|other| loses_vote && is_in_maintenance(other)).map(|other| other.node_id).collect();
+    let survives = |lost: NodeId| has_majority(nodes, group, &[&resting[..], &[lost]].concat(), standard);
     let candidates = node.map_or_else(|| voters(group).map(|voter| voter.node_id).collect(), |node| vec![node]);
-    let lost = candidates.into_iter().find(|lost| !has_majority(nodes, group, &[*lost], standard))?;
+    let lost = candidates.into_iter().find(|lost| !survives(*lost))?;
     let all = voters(group).count();
     let in_sync = voters(group).filter(|voter| is_in_step(voter) && voter.node_id != lost).count();
     if 2 * in_sync <= all {
         return Some(format!("would have only {in_sync} of its {all} voters in sync"));
+    }
+    if has_majority(nodes, group, &[lost], standard) {
+        let other = resting.iter().filter(|other| **other != lost).max_by_key(|other| votes(**other))?;
+        return Some(format!("would depend on node {other}, which is in maintenance"));
     }
     Some(match nodes.iter().find(|other| other.node_id != lost && votes(other.node_id) && is_unreliable(other)) {
         Some(unfit) => format!("would depend on node {}, which is unfit to lead", unfit.node_id),
@@ -49,11 +58,13 @@ fn obstacle(nodes: &[NodeStatus], group: &ShardStatus, node: Option<NodeId>) -> 
     })
 }
 
+fn is_in_maintenance(node: &NodeStatus) -> bool {
+    node.cordon.as_ref().is_some_and(|cordon| cordon.maintenance)
+}
+
 #[cfg(test)]
 mod tests {
-    use andante_api::v1::{Link, Remark};
-
-    use andante_api::v1::ReplicaStatus;
+    use andante_api::v1::{Cordon, Link, Remark, ReplicaStatus};
 
     use super::*;
     use crate::ailment::Ailment;
@@ -87,5 +98,21 @@ mod tests {
         assert_eq!(may_stop(&all), [true; 4]);
         assert_eq!(may_stop(&one_behind), [false, false, true, false]);
         assert_eq!(may_stop(&detoured), [true, false, true, false]);
+    }
+
+    #[test]
+    fn no_stop_relies_on_a_node_in_maintenance() {
+        let mut status = status(&[1, 2, 3]);
+        status.nodes.push(NodeStatus { node_id: 4, ..Default::default() });
+        let may_stop =
+            |status: &_| [Some(1), Some(2), Some(3), Some(4), None].map(|node| why_not_stop(status, node).is_none());
+        status.nodes[0].cordon = Some(Cordon::default());
+        assert_eq!(may_stop(&status), [true; 5], "a cordon alone announces no stop");
+        status.nodes[1].cordon = Some(Cordon { maintenance: true, ..Default::default() });
+        assert_eq!(may_stop(&status), [false, true, false, true, false]);
+        status.nodes[2].cordon = status.nodes[1].cordon.clone();
+        assert_eq!(may_stop(&status), [false, false, false, true, false]);
+        let why = why_not_stop(&status, Some(2));
+        assert_eq!(why.as_deref(), Some("shard 0 would depend on node 3, which is in maintenance"));
     }
 }

@@ -151,9 +151,13 @@ fn a_shard_lacks_a_replica_that_does_not_follow_its_leader() {
 fn the_verdict_names_what_is_wrong() {
     type Change = fn(&mut View);
     let table: [(&str, Change); 15] = [
-        ("nodes 2, 3 do not answer", |view| view.reports.extend([2, 3].map(|node| (node, Err("gone".into()))))),
+        ("nodes 2, 3 do not answer, 2 shards and the directory are under-replicated", |view| {
+            view.reports.extend([2, 3].map(|node| (node, Err("gone".into()))))
+        }),
         ("the directory is under-replicated", |view| view.stuck = [(GroupId::DIRECTORY, 3)].into()),
-        ("node 3 does not answer", |view| drop(view.reports.insert(3, Err("gone".into())))),
+        ("node 3 does not answer, 2 shards and the directory are under-replicated", |view| {
+            drop(view.reports.insert(3, Err("gone".into())))
+        }),
         ("this node's copy of the directory may be out of date", |view| view.is_current = false),
         ("1 shard is moving", |view| {
             let moving = Replicas { nodes: vec![1], target: vec![1, 2, 3], ..Default::default() };
@@ -163,10 +167,10 @@ fn the_verdict_names_what_is_wrong() {
             view.catalogs.insert(2, CatalogLag { shards_behind: 1, entries: 9 });
         }),
         ("the disk of node 2 is nearly full", |view| {
-            view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() }));
+            view.report(2).disk_low = true;
         }),
         ("the disk of node 2 is full", |view| {
-            view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() }));
+            view.report(2).disk_low = true;
             view.condition(2).disk_full = true;
         }),
         ("the disk of nodes 1, 3 is slow", |view| {
@@ -268,8 +272,7 @@ fn of_two_that_say_they_lead_the_one_with_the_higher_term_does() {
 fn each_trouble_has_its_sentence_and_its_command() {
     type Change = fn(&mut View);
     let down: Change = |view| drop(view.reports.insert(3, Err("gone".into())));
-    let full: Change =
-        |view| drop(view.reports.insert(2, Ok(NodeReport { node_id: 2, disk_low: true, ..Default::default() })));
+    let full: Change = |view| view.report(2).disk_low = true;
     let slow: Change = |view| {
         view.condition(2).sync_micros = 150_000;
         view.report(2).unfit = "its disk is slow".into();
@@ -441,6 +444,24 @@ fn the_cluster_survives_one_failure_less_with_an_unfit_node() {
     let mut view = View::of(3);
     view.report(2).unfit = "its disk is slow".into();
     assert_eq!(view.judged().survives, 0);
+}
+
+#[test]
+fn a_node_that_has_just_died_or_is_stopping_or_starting_counts_for_no_majority() {
+    let changes: [(&str, fn(&mut View)); 4] = [
+        ("died", |view| drop(view.reports.insert(3, Err("connection refused".into())))),
+        ("was not asked", |view| drop(view.reports.remove(&3))),
+        ("is stopping", |view| view.report(3).stopping = true),
+        ("has not opened its last shard", |view| drop(view.report(3).groups.pop())),
+    ];
+    for (name, change) in changes {
+        // The leader heard from node 3 only ten milliseconds ago.
+        let mut view = View::of(3);
+        change(&mut view);
+        let status = view.judged();
+        let answers = [Some(1), Some(2), Some(3), None].map(|node| why_not_stop(&status, node).is_none());
+        assert_eq!((answers, status.survives), ([false, false, true, false], 0), "node 3 {name}");
+    }
 }
 
 #[test]
