@@ -439,8 +439,7 @@ impl DirectoryMachine {
 
     /// Whether no shard is or will be on a node, nor may return there.
     fn is_empty(&self, node: NodeId) -> bool {
-        let mut replicas = self.state.replicas.values();
-        replicas.all(|replicas| replicas.all().all(|here| here != node)) && !self.state.may_go_back_to(node)
+        !self.state.has_replicas_on(node) && !self.state.may_go_back_to(node)
     }
 
     fn forget_node(&mut self, node: NodeId) -> Result<(), String> {

@@ -166,12 +166,23 @@ impl Directory {
     /// The nodes that are being removed from the cluster, and give their votes for the directory away. One that answers
     /// keeps its vote until the shards have left it: the others may be too few to go on without it before.
     pub fn leaving(&self) -> BTreeSet<NodeId> {
-        let holds = |node| self.replicas.values().any(|replicas| replicas.all().any(|here| here == node));
         let leaves = |operation: &&Arc<Operation>| {
-            let is_free = operation.kind() == OperationKind::Replace || !operation.nodes().into_iter().any(holds);
+            let holds = operation.nodes().into_iter().any(|node| self.has_replicas_on(node));
+            let is_free = operation.kind() == OperationKind::Replace || !holds;
             operation.forgets_node() && operation.state() != OperationState::Cancelling && is_free
         };
         self.open_operations().filter(leaves).flat_map(|operation| operation.nodes()).collect()
+    }
+
+    /// The nodes that have no replicas, and get none until an operator uncordons them.
+    pub fn drained(&self) -> BTreeSet<NodeId> {
+        let cordoned = self.nodes.iter().filter(|(_, info)| info.cordon.as_ref().is_some_and(|it| it.until_ms == 0));
+        cordoned.map(|(node, _)| *node).filter(|node| !self.has_replicas_on(*node)).collect()
+    }
+
+    /// Whether a shard is on a node, or is moving to it.
+    pub(crate) fn has_replicas_on(&self, node: NodeId) -> bool {
+        self.replicas.values().any(|replicas| replicas.all().any(|here| here == node))
     }
 
     /// Whether an operation may still return a shard to a node. A step that only would move there finds another node.

@@ -7,6 +7,7 @@ use super::{
     automatic::{REPLANS_MAX, free_steps, further_steps, is_stuck, needed},
     few_nodes::weakness,
     leaders::TAKE_OVER_WITHIN,
+    membership::Electorate,
     observed::{Observation, UnderWay},
     plan::Goal,
 };
@@ -263,6 +264,9 @@ pub fn waits_for(directory: &Directory, operation: &Operation) -> Option<String>
         None if operation.forgets_node() => {
             Some(format!("node {node} stays a voter of the directory until most of the new voters answer"))
         }
+        None if operation.kind() == OperationKind::Drain => {
+            Some("other nodes are taking over the votes for the directory, for which they must answer".to_owned())
+        }
         None => None,
     }
 }
@@ -339,6 +343,13 @@ fn finish_rebalance(directory: &Directory, operation: &Operation, seen: &Observa
 /// What makes a step done.
 const CONFIRMED: &str = "each confirmed by its shard's leader";
 
+/// The voters that the directory's leader is going to choose.
+fn next_voters(directory: &Directory, seen: &Observation) -> BTreeSet<NodeId> {
+    let now = seen.directory_voters.last().cloned().unwrap_or_default();
+    let silent = seen.away.keys().copied().collect();
+    Electorate::new(directory, seen.gone.clone()).next_voters(&now, &silent)
+}
+
 /// All steps are over: verifies their result and ends the operation, or plans failed steps anew.
 fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> Option<Command> {
     let id = operation.operation_id;
@@ -351,7 +362,7 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
         return end(OperationState::Cancelled, format!("cancelled: {made}"));
     }
     let reached = if operation.empties_node() {
-        let holds = directory.replicas.values().any(|replicas| replicas.all().any(|here| nodes.contains(&here)));
+        let holds = nodes.iter().any(|node| directory.has_replicas_on(*node));
         // A node hands over its leaderships before it goes.
         !holds && seen.leaders.values().all(|leader| !nodes.contains(leader))
     } else {
@@ -362,7 +373,11 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
         // majority of the new ones answers.
         let hands_over =
             |node| operation.kind() == OperationKind::Decommission && seen.delaying_removal.contains(&node);
-        let is_needed = |node| directory.may_go_back_to(node) || operation.forgets_node() && seen.votes(node);
+        let must_give_up_vote = |node| match operation.kind() {
+            OperationKind::Drain => !next_voters(directory, seen).contains(&node),
+            _ => operation.forgets_node(),
+        };
+        let is_needed = |node| directory.may_go_back_to(node) || seen.votes(node) && must_give_up_vote(node);
         if nodes.iter().any(|node| is_needed(*node) || hands_over(*node)) {
             return None;
         }
@@ -378,7 +393,11 @@ fn finish(directory: &Directory, operation: &Operation, seen: &Observation) -> O
             }
             _ => format!("{made}, {CONFIRMED}"),
         };
-        return end(OperationState::Done, result);
+        let voting = nodes.iter().filter(|node| operation.kind() == OperationKind::Drain && seen.votes(**node));
+        let kept: String = voting
+            .map(|node| format!("; node {node} keeps its vote for the directory, because no other node can take it"))
+            .collect();
+        return end(OperationState::Done, result + &kept);
     }
     if operation.state() == OperationState::Paused {
         return None;

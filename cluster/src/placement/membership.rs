@@ -55,6 +55,8 @@ pub struct Electorate {
     pub serve_only: BTreeSet<NodeId>,
     /// Those that are being removed.
     pub leaving: BTreeSet<NodeId>,
+    /// Those that are drained. An operator may switch them off, so they vote only if the others are too few.
+    pub drained: BTreeSet<NodeId>,
     /// Those that have been away for so long that nothing waits for them.
     pub gone: BTreeSet<NodeId>,
     /// The voters that an operation asks for.
@@ -74,16 +76,31 @@ impl Electorate {
         let requested = requested_voters(directory, &gone);
         let replication = directory.replication();
         let serve_only = directory.serve_only.keys().copied().collect();
-        Self { nodes, serve_only, leaving: directory.leaving(), gone, requested, zones, replication }
+        let leaving = directory.leaving();
+        let drained = directory.drained();
+        Self { nodes, serve_only, leaving, drained, gone, requested, zones, replication }
     }
 
     /// The voters that the directory will choose if these vote now, and every node that answers has caught up.
     pub fn next_voters(&self, now: &BTreeSet<NodeId>, silent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let candidate = |node: &NodeId| match (now.contains(node), silent.contains(node)) {
+            (true, _) if self.gone.contains(node) => Some((Fitness::Gone, true, *node)),
             (true, is_silent) => Some((Fitness::Votes, is_silent, *node)),
             (false, is_silent) => (!is_silent).then_some((Fitness::Ready, false, *node)),
         };
-        self.choose(self.nodes.iter().filter_map(candidate).collect())
+        let able = self.nodes.difference(&self.leaving).filter_map(candidate).collect();
+        self.choose(self.without_spare_drained(able))
+    }
+
+    /// Keeps only as many drained candidates as the directory needs to have as many voters as a shard has replicas.
+    fn without_spare_drained(&self, mut able: Vec<Candidate>) -> Vec<Candidate> {
+        able.sort_unstable();
+        let (drained, mut others): (Vec<Candidate>, Vec<Candidate>) =
+            able.into_iter().partition(|(.., node)| self.drained.contains(node));
+        let there = others.iter().filter(|(fitness, ..)| *fitness != Fitness::Gone).count();
+        let lacking = self.replication.max(REPLICATION).saturating_sub(there);
+        others.extend(drained.into_iter().take(lacking));
+        others
     }
 
     /// Chooses the directory's voters, as [`Members::of_directory`] describes.
@@ -172,13 +189,13 @@ impl Members {
     }
 
     /// The membership of the directory: every node. An odd number of them votes, at most five. A voter stays one until
-    /// its node is being removed, or is gone and another one is ready. Of two nodes the older one votes, as for shards:
-    /// the cluster goes on without the other one.
+    /// its node is being removed, or is gone or drained and others are ready. Of two nodes the older one votes, as for
+    /// shards: the cluster goes on without the other one.
     ///
     /// Voters also change if the loss of a zone would stop the directory. Three voters replace five if only they survive
     /// it, unless the shards have five replicas.
     pub fn of_directory(group: &Group, electorate: &Electorate) -> Self {
-        let Electorate { nodes, leaving, gone, requested, .. } = electorate;
+        let Electorate { nodes, leaving, drained, gone, requested, .. } = electorate;
         let now = group.voter_sets.last().cloned().unwrap_or_default();
         let fitness = |node: NodeId| match (now.contains(&node), gone.contains(&node)) {
             (true, false) => Some(Fitness::Votes),
@@ -188,12 +205,16 @@ impl Members {
         let staying = || nodes.difference(leaving).copied();
         let able: Vec<Candidate> =
             staying().filter_map(|node| Some((fitness(node)?, !answers(group, node), node))).collect();
+        let able = electorate.without_spare_drained(able);
         let there = able.iter().filter(|(fitness, ..)| *fitness != Fitness::Gone).count();
         let count = voter_count(&able);
         let chosen = electorate.choose(able);
 
         // A node that is still on its way may be worth waiting for.
-        let expected = staying().filter(|node| !gone.contains(node)).count().min(DIRECTORY_VOTERS);
+        let present = || staying().filter(|node| !gone.contains(node));
+        let undrained = present().filter(|node| !drained.contains(node)).count();
+        let needed = present().count().min(electorate.replication.max(REPLICATION));
+        let expected = undrained.max(needed).min(DIRECTORY_VOTERS);
         let still_there = now.iter().filter(|node| nodes.contains(node) && !gone.contains(node)).count();
         let waits = count + 1 < expected && survives(still_there, now.len()) >= survives(there.min(count), count);
         let voters = match requested {
@@ -512,6 +533,33 @@ mod tests {
             assert_eq!(members.voters, set(expected), "{name}");
             assert!(members.voters.is_disjoint(&members.learners), "{name}");
             assert_eq!(&members.voters | &members.learners, set(nodes), "{name}: every node has a copy");
+        }
+    }
+
+    #[test]
+    fn drained_nodes_vote_only_if_the_others_are_too_few() {
+        type Nodes = &'static [NodeId];
+        let six: Nodes = &[1, 2, 3, 4, 5, 6];
+        // Who votes, the nodes, those that are drained, those that are gone; who is to vote.
+        let table: [(&str, [Nodes; 4], Nodes); 8] = [
+            ("one of four", [&[1, 2, 3], &[1, 2, 3, 4], &[1], &[]], &[2, 3, 4]),
+            ("one of five", [&[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5], &[2], &[]], &[1, 3, 4]),
+            ("one of six", [&[1, 2, 3, 4, 5], six, &[2], &[]], &[1, 3, 4, 5, 6]),
+            ("three of six", [&[1, 2, 3, 4, 5], six, &[1, 2, 3], &[]], &[4, 5, 6]),
+            ("they are switched off", [&[4, 5, 6], six, &[1, 2, 3], &[1, 2, 3]], &[4, 5, 6]),
+            ("its successor is gone", [&[1, 2, 3], &[1, 2, 3, 4], &[1], &[4]], &[1, 2, 3]),
+            ("both are gone", [&[1, 2, 3], &[1, 2, 3, 4], &[1], &[1, 4]], &[1, 2, 3]),
+            ("one stands in for a voter that is gone", [&[4, 5, 6], six, &[1, 2, 3], &[6]], &[1, 4, 5]),
+        ];
+        for (name, [voters, nodes, drained, gone], expected) in table {
+            let answering = nodes.iter().filter(|node| !gone.contains(node));
+            let matched: Vec<(NodeId, u64)> = answering.map(|node| (*node, 10_000)).collect();
+            let learners: Vec<NodeId> = nodes.iter().filter(|node| !voters.contains(node)).copied().collect();
+            let electorate =
+                Electorate { nodes: set(nodes), drained: set(drained), gone: set(gone), ..Electorate::default() };
+            let group = Group { leader: voters[1], ..group(&[voters], &learners, &matched) };
+            assert_eq!(Members::of_directory(&group, &electorate).voters, set(expected), "{name}");
+            assert_eq!(electorate.next_voters(&set(voters), &set(gone)), set(expected), "the preview of {name}");
         }
     }
 

@@ -1,9 +1,11 @@
 //! The status that a cluster will have after a plan, as far as its replicas and leaders are concerned.
 
+use std::collections::BTreeSet;
+
 use andante_api::v1::{GetClusterStatusResponse, NodeStatus, OperationKind, OperationSpec, ReplicaStatus, ShardStatus};
 use andante_cluster::{NodeId, directory::OperationStep, placement::membership::Electorate};
 
-use super::{is_in_step, operation, safety::voters};
+use super::{is_in_step, is_on, operation, safety::voters};
 
 /// `targets` has the shard and the new nodes of each step. A shard's leader is 0 if an election will decide it.
 pub fn after(
@@ -30,16 +32,32 @@ pub fn after(
     }
     let removes = matches!(spec.kind(), OperationKind::Decommission | OperationKind::Replace);
     then.nodes.retain(|node| !(removes && operation::nodes_of(spec).contains(&node.node_id)));
+    let drained = drained(&then, spec);
     let Some(directory) = &mut then.directory else { return then };
+    let loses_voters = removes || voters(directory).any(|voter| drained.contains(&voter.node_id));
     if let Some(nodes) = target_of(OperationStep::DIRECTORY) {
         place(status, directory, nodes);
-    } else if removes || spec.kind() == OperationKind::Replicate {
+    } else if loses_voters || spec.kind() == OperationKind::Replicate {
         let changes_factor = spec.kind() == OperationKind::Replicate;
         let factor = if changes_factor { spec.replication_factor } else { status.replication_factor };
-        let nodes = next_voters(&then.nodes, directory, factor);
+        let nodes = next_voters(&then.nodes, drained, directory, factor);
         place(status, directory, &nodes);
     }
     then
+}
+
+/// The nodes that will have no replicas, and a cordon without an end.
+fn drained(then: &GetClusterStatusResponse, spec: &OperationSpec) -> BTreeSet<NodeId> {
+    let cordons = matches!(spec.kind(), OperationKind::Drain | OperationKind::Maintain) && spec.until_ms == 0;
+    let mut drained = BTreeSet::new();
+    for node in &then.nodes {
+        let was_cordoned = node.cordon.as_ref().is_some_and(|cordon| cordon.until_ms == 0);
+        let is_cordoned = was_cordoned || cordons && operation::nodes_of(spec).contains(&node.node_id);
+        if is_cordoned && !then.shards.iter().any(|shard| is_on(shard, node.node_id)) {
+            drained.insert(node.node_id);
+        }
+    }
+    drained
 }
 
 fn node_of(status: &GetClusterStatusResponse, id: NodeId) -> Option<&NodeStatus> {
@@ -61,12 +79,18 @@ fn place(status: &GetClusterStatusResponse, group: &mut ShardStatus, nodes: &[No
 }
 
 /// The voters that the directory will choose among these nodes.
-fn next_voters(nodes: &[NodeStatus], directory: &ShardStatus, replication_factor: u32) -> Vec<NodeId> {
+fn next_voters(
+    nodes: &[NodeStatus],
+    drained: BTreeSet<NodeId>,
+    directory: &ShardStatus,
+    replication_factor: u32,
+) -> Vec<NodeId> {
     let members = || nodes.iter().filter(|node| !node.serve_only);
     let zoned = members().filter(|node| !node.zone.is_empty());
     let electorate = Electorate {
         nodes: members().map(|node| node.node_id).collect(),
         zones: zoned.map(|node| (node.node_id, node.zone.clone())).collect(),
+        drained,
         replication: replication_factor as usize,
         ..Electorate::default()
     };
@@ -124,6 +148,13 @@ mod tests {
         let then = after(&status, &spec, &[]);
         assert_eq!(then.directory.as_ref().map(|directory| &*directory.target), Some(&[1, 2, 3][..]));
         assert_eq!(Safety::of(&then).safe_zones(), ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn a_drained_node_gives_its_vote_to_another_one() {
+        let spec = OperationSpec { kind: OperationKind::Drain.into(), node_id: 3, ..Default::default() };
+        let then = after(&status(), &spec, &[(0, &[1, 2, 4])]);
+        assert_eq!(then.directory.as_ref().map(|directory| &*directory.target), Some(&[1, 2, 4][..]));
     }
 
     #[test]

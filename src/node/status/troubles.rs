@@ -222,11 +222,13 @@ impl Shown<'_> {
         let silent: Vec<NodeId> =
             self.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| node.node_id).collect();
         let lacks_majority = 2 * silent.len() >= self.nodes.len() && self.groups().any(|(_, group)| group.leader == 0);
+        let stops_shards = self.shards.iter().any(|shard| shard.leader == 0);
+        let needs = if stops_shards { "shards need" } else { "the directory needs" };
         let silent_node = |node: &NodeId| {
             let check =
                 format!("{} does not answer. Check its process, its disk space and its network", self.name(*node));
             if lacks_majority {
-                Kind::NodeSilent.remark(format!("{check}, because shards need it for a majority"), "")
+                Kind::NodeSilent.remark(format!("{check}, because {needs} it for a majority"), "")
             } else if self.is_replaceable(*node) || !self.votes(*node) {
                 Kind::NodeSilent.remark(
                     format!("{check}. Only if it is permanently lost, replace it"),

@@ -62,6 +62,16 @@ pub fn cordoned(cordon: &Cordon) -> String {
     format!("{state} by {}{until}{}", by(&cordon.owner), because(&cordon.reason))
 }
 
+/// What a node without replicas still does for the directory. Such a node would otherwise look as if it held nothing.
+pub fn directory_duty(node: &NodeStatus, status: &GetClusterStatusResponse) -> Option<&'static str> {
+    let directory = status.directory.as_ref().filter(|_| node.replicas == 0)?;
+    if directory.leader == node.node_id {
+        return Some("leads the directory");
+    }
+    let votes = directory.replicas.iter().any(|replica| replica.node_id == node.node_id && replica.voter);
+    votes.then_some("votes for the directory")
+}
+
 /// A surface's name, its listener cost, its limit, its displaced share, the share of its requests that is not measured,
 /// and the effect of the limits.
 pub fn listener_cost(surface: &SurfaceCost) -> [String; 6] {

@@ -13,7 +13,7 @@ use andante_ui_shared::{
     json,
     look::{counted, mb, table},
     output::Output,
-    status::{Reach, catalog, cordoned, leader, probe, remarks, replicas, with_shards},
+    status::{Reach, catalog, cordoned, directory_duty, leader, probe, remarks, replicas, with_shards},
     typed,
 };
 use comfy_table::Table;
@@ -132,7 +132,7 @@ fn exit_code(health: ClusterHealth) -> ExitCode {
 
 pub(super) async fn nodes(common: &Common) -> anyhow::Result<ExitCode> {
     let status = ask_all(&common.clients()?, &common.addresses()).await?;
-    Output::new(common.json).result(&status.nodes, |nodes| node_table(nodes, true).to_string())?;
+    Output::new(common.json).result(&status.nodes, |_| node_table(&status, true).to_string())?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -143,7 +143,7 @@ pub(super) async fn shards(common: &Common) -> anyhow::Result<ExitCode> {
 }
 
 fn describe(status: &GetClusterStatusResponse) -> String {
-    let nodes = node_table(&status.nodes, false);
+    let nodes = node_table(status, false);
     let shards = shard_table(status, false);
     let links = link_table(&status.nodes).map(|table| format!("{table}\n")).unwrap_or_default();
     let mut costs = table(["surface", "listener cost", "limit", "displaced share", "not measured", "effect"]);
@@ -203,9 +203,9 @@ fn shard_load(load: Option<Load>) -> [String; 4] {
     [candidates_per_second.to_string(), writes_per_second.to_string(), leader_work_per_second.to_string(), mb(bytes)]
 }
 
-fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
+fn node_table(cluster: &GetClusterStatusResponse, has_loads: bool) -> Table {
     // Most clusters have no zones.
-    let has_zones = nodes.iter().any(|node| !node.zone.is_empty());
+    let has_zones = cluster.nodes.iter().any(|node| !node.zone.is_empty());
     let row = |cells: [String; 6], zone: &str, load: [String; 3]| {
         let mut cells = Vec::from(cells);
         if has_loads {
@@ -218,10 +218,13 @@ fn node_table(nodes: &[NodeStatus], has_loads: bool) -> Table {
     };
     let header = ["node", "address", "leads", "replicas", "catalog", "status"].map(str::to_owned);
     let mut table = table(row(header, "zone", NODE_LOAD.map(str::to_owned)));
-    for node in nodes {
+    for node in &cluster.nodes {
         let mut status = if node.error.is_empty() { "up".to_owned() } else { format!("DOWN: {}", node.error) };
         if node.serve_only {
             status.push_str(", serve-only");
+        }
+        if let Some(duty) = directory_duty(node, cluster) {
+            status = format!("{status}, {duty}");
         }
         for flaw in &node.flaws {
             status = format!("{status}, {flaw}");
@@ -343,7 +346,7 @@ mod tests {
         let cells = |table: Table| table.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
         let shards = cells(shard_table(&status, true));
         assert!(shards.contains(" 1200 34 60 5.0 "), "{shards}");
-        let nodes = cells(node_table(&status.nodes, true));
+        let nodes = cells(node_table(&status, true));
         assert!(nodes.contains(" - - - "), "{nodes}");
         let busy = NodeStatus { scores_per_second: Some(900), load: status.shards[0].load, ..Default::default() };
         assert_eq!(node_load(&busy), ["900", "60", "5.0"]);

@@ -71,6 +71,7 @@ fn states(node: &NodeStatus, status: &GetClusterStatusResponse) -> Vec<Badge> {
 fn details(node: &NodeStatus, status: &GetClusterStatusResponse) -> Vec<String> {
     let mut details = Vec::from_iter(Some(node.error.clone()).filter(|error| !error.is_empty()));
     details.extend(node.cordon.as_ref().map(status::cordoned));
+    details.extend(status::directory_duty(node, status).map(|duty| format!("it {duty}")));
     if node.error.is_empty() && node.catalog_shards_behind > 0 {
         details.push(format!("its list of campaigns is {}", status::catalog(node)));
     }

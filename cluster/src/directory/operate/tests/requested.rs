@@ -20,6 +20,25 @@ fn a_drained_node_gives_up_its_leaders_first_and_holds_nothing_in_the_end() {
 }
 
 #[test]
+fn a_drain_ends_when_its_node_has_given_up_its_vote_or_says_that_the_node_keeps_it() {
+    let mut world = World::new(1, 4);
+    world.voters = [1, 2, 3].into();
+    let id = world.drain(2).expect("begins");
+    world.run();
+    assert_eq!(world.now().drained(), [2].into());
+    assert_eq!(world.operation(id).state(), OperationState::Running);
+    let result = |world: &World| match execute::next(&world.now(), &world.seen(Duration::ZERO)) {
+        Some(Command::EndOperation(end)) => end.result,
+        other => panic!("{other:?}"),
+    };
+    world.away.insert(4);
+    assert!(result(&world).ends_with("node 2 keeps its vote for the directory, because no other node can take it"));
+    world.away.clear();
+    world.voters = [1, 3, 4].into();
+    assert!(result(&world).ends_with("node 2 has no replicas and leads no shard"));
+}
+
+#[test]
 fn what_can_not_succeed_is_refused_with_the_reason() {
     let mut world = World::new(4, 3);
     let why = world.begin(OperationKind::Decommission, 3, Goal::Empty(3)).expect_err("refused");
