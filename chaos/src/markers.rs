@@ -120,6 +120,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("advice-emptied-node", "the advice of the status moved all replicas away from a slow disk"),
     ("advice-added-node", "the operator added a node because the status said so"),
     ("advice-replaced-node", "the operator replaced a lost node because the status said so"),
+    ("stop-refused-after-crash", "`can-stop` forbade the stop of a node shortly after another one had crashed"),
+    ("stop-allowed-after-crash", "a node stopped with the consent of `can-stop` shortly after another one had crashed"),
     ("stop-allowed-after-repair", "`can-stop` still allowed a stop after a disk was repaired"),
     ("booking-refused-by-credit", "a label's booking exceeded its free credit"),
     ("month-awaited-late-play", "a month was over, but not final because a paid play could still come"),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{plan::Upgrade, report::Report};
 
 /// The kinds of faults on one line.
-const FAULTS_PER_LINE: usize = 4;
+const FAULTS_PER_LINE: usize = 5;
 
 pub(super) fn lines(report: &Report) -> Vec<String> {
     let plan = &report.plan;

@@ -3,22 +3,17 @@
 //! The other faults end before the run checks progress. These have checks of their own, which pass while they last: a
 //! majority elects and writes, and a stop that `can-stop` has allowed leaves the cluster available.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::time::Duration;
 
-use andante_actor::shard::Role;
-use andante_api::v1::{ClusterHealth, GetClusterStatusResponse};
-use andante_cluster::host::Leadership;
-use andante_status::why_not_stop;
-
-use super::{Dice, End, Fault, Injection, Link, Plan, Shape, World, any_node, disturb};
+use super::{
+    Dice, End, Fault, Injection, Link, Plan, Shape, World, any_node, disturb,
+    stop_check::{PROGRESS_WITHIN_MS, StopCheck},
+};
 
 /// The cluster has this time to notice the fault before the node stops.
 const STOP_AFTER_MS: u64 = 12_000;
 /// In half of the runs, the node starts again after this time.
 const RESTART_AFTER_MS: u64 = 3_000;
-/// After the stop, every group must have a leader and write within this time.
-const PROGRESS_WITHIN_MS: u64 = 30_000;
-const LOOK_EVERY_MS: u64 = 250;
 
 pub(super) struct SlowDisks;
 
@@ -33,7 +28,7 @@ impl Fault for SlowDisks {
     }
 
     fn begin(&self, world: &mut World, injection: &Injection) -> Option<End> {
-        let check = Check::begin(world)?;
+        let check = plan_stop(world)?;
         slow_down(world, injection);
         let nodes = injection.on.clone();
         Some(Box::new(move |world| {
@@ -67,7 +62,7 @@ impl Fault for SlowLinks {
     }
 
     fn begin(&self, world: &mut World, injection: &Injection) -> Option<End> {
-        let check = Check::begin(world)?;
+        let check = plan_stop(world)?;
         let is_slow = |one: usize, other: usize| [one, other].iter().any(|node| injection.on.contains(&(*node as u32)));
         let pairs = (0..world.nodes.len()).flat_map(|one| (0..one).map(move |other| (one, other)));
         let names = |(one, other): (usize, usize)| (world.nodes[one].name.clone(), world.nodes[other].name.clone());
@@ -96,92 +91,24 @@ fn shape(plan: &Plan, dice: &Dice, amounts: &[i64]) -> Option<Shape> {
     (plan.nodes >= 3).then(|| Shape { for_ms: STOP_AFTER_MS + PROGRESS_WITHIN_MS, on, amount: *dice.pick(amounts) })
 }
 
-/// A shard, or the directory.
-type Group = Option<u32>;
-
-/// What has happened since the node stopped.
-#[derive(Default)]
-struct Check {
-    stopped: Option<usize>,
-    /// Whether `can-stop` allowed the stop.
-    was_allowed: bool,
-    was_available: bool,
-    /// The groups that have not written since, each with the last index that had been applied anywhere.
-    waiting: BTreeMap<Group, Option<u64>>,
-}
-
-impl Check {
-    /// Plans the stop, if the cluster can do without any one node. Returns what judges the result at the end.
-    fn begin(world: &mut World) -> Option<impl FnOnce(&mut World) + use<>> {
-        if !world.is_whole() || !world.is_spread(3) {
-            return None;
-        }
-        let check = Rc::new(RefCell::new(Self::default()));
-        let node = world.dice.below(world.nodes.len());
-        world.sabotage.ask_for_status(Some((node + 1) % world.nodes.len()));
-        let stopping = check.clone();
-        world.later(STOP_AFTER_MS, move |world| stopping.borrow_mut().stop(world, node));
-        for after_ms in
-            (STOP_AFTER_MS + LOOK_EVERY_MS..STOP_AFTER_MS + PROGRESS_WITHIN_MS).step_by(LOOK_EVERY_MS as usize)
-        {
-            let check = check.clone();
-            world.later(after_ms, move |world| check.borrow_mut().look(world));
-        }
-        Some(move |world: &mut World| check.borrow().judge(world))
+/// Plans the stop, if the cluster can do without any one node. Returns what judges the result at the end.
+fn plan_stop(world: &mut World) -> Option<impl FnOnce(&mut World) + use<>> {
+    if !world.is_whole() || !world.is_spread(3) {
+        return None;
     }
-
-    fn stop(&mut self, world: &mut World, node: usize) {
-        let Some(node_id) = world.nodes[node].running().map(|running| running.info().node_id) else { return };
-        let obstacle = world.sabotage.latest_status().map(|status| why_not_stop(&status, Some(node_id)));
-        world.witness.line(world.now_ms(), &format!("`can-stop {node_id}` has found {obstacle:?}"));
-        self.was_allowed = obstacle == Some(None);
-        self.waiting.insert(None, None);
-        for (_, running) in world.running() {
-            for shard in world.replicas_on(&running) {
-                let last = self.waiting.entry(Some(shard.id.0)).or_default();
-                *last = running.host().status(shard.id).applied.max(*last);
-            }
-        }
-        self.stopped = Some(node);
-        world.crash(node);
-        // A status that was begun before the stop must not count.
-        world.sabotage.ask_for_status(Some((node + 1) % world.nodes.len()));
-        if world.dice.one_in(2) {
+    let check = StopCheck::watch(world, STOP_AFTER_MS..STOP_AFTER_MS + PROGRESS_WITHIN_MS);
+    let node = world.dice.below(world.nodes.len());
+    let asked = (node + 1) % world.nodes.len();
+    world.sabotage.ask_for_status(Some(asked));
+    let stopping = check.clone();
+    world.later(STOP_AFTER_MS, move |world| {
+        if stopping.stop(world, node, asked) && world.dice.one_in(2) {
             world.later(RESTART_AFTER_MS, move |world| world.start(node));
         }
-    }
-
-    fn look(&mut self, world: &World) {
-        let is_available = |status: GetClusterStatusResponse| status.health() != ClusterHealth::Unavailable;
-        self.was_available |= world.sabotage.latest_status().is_some_and(is_available);
-        for (_, running) in world.running() {
-            // A leader counts as one only when it has applied an entry of its term.
-            if matches!(*running.host().directory_leadership().borrow(), Leadership::Leader { .. }) {
-                self.waiting.remove(&None);
-            }
-            for shard in world.replicas_on(&running).iter().filter(|shard| shard.role() == Role::Leading) {
-                let applied = running.host().status(shard.id).applied;
-                self.waiting.retain(|group, before| *group != Some(shard.id.0) || applied <= *before);
-            }
+    });
+    Some(move |world: &mut World| {
+        if let Some(was_allowed) = check.judge(world) {
+            world.witness.markers.hit(if was_allowed { "slow-stop-allowed" } else { "slow-stop-refused" });
         }
-    }
-
-    fn judge(&self, world: &mut World) {
-        let status = world.sabotage.latest_status();
-        world.sabotage.ask_for_status(None);
-        let Some(node) = self.stopped else { return };
-        let after = format!("{PROGRESS_WITHIN_MS} ms after node-{} stopped", node + 1);
-        if self.was_allowed && !self.was_available {
-            let verdict = status.map(|status| status.verdict).unwrap_or_default();
-            let what = format!("`can-stop` said yes, but the cluster was still unavailable {after}: {verdict}");
-            world.witness.broken("can-stop", what, world.now_ms());
-        } else if !self.waiting.is_empty() {
-            let name =
-                |group: &Group| group.map_or_else(|| "the directory".to_owned(), |shard| format!("shard {shard}"));
-            let groups: Vec<String> = self.waiting.keys().map(name).collect();
-            world.witness.broken("progress", format!("{} had not written {after}", groups.join(", ")), world.now_ms());
-        }
-        world.witness.markers.hit(if self.was_allowed { "slow-stop-allowed" } else { "slow-stop-refused" });
-        world.start(node);
-    }
+    })
 }

@@ -30,6 +30,8 @@ mod serve_only_stop;
 mod shrinking;
 mod slow_disk;
 mod snapshot_crash;
+mod stop_after_crash;
+mod stop_check;
 mod sync_error;
 mod upgrade;
 mod zone_outage;
@@ -128,8 +130,13 @@ pub const MISTAKES: &[&dyn Fault] = &[
 ];
 
 /// Faults that do not heal before progress is checked. A plan has one at most, after all its other faults.
-pub const LASTING: &[&dyn Fault] =
-    &[&lasting::SlowDisks, &lasting::SlowLinks, &bad_disk::BadDisk, &rolling_repair::RollingRepair];
+pub const LASTING: &[&dyn Fault] = &[
+    &lasting::SlowDisks,
+    &lasting::SlowLinks,
+    &bad_disk::BadDisk,
+    &rolling_repair::RollingRepair,
+    &stop_after_crash::StopAfterCrash,
+];
 
 /// Every kind of fault, including the mistakes.
 pub fn kinds() -> impl Iterator<Item = &'static dyn Fault> {
