@@ -236,8 +236,6 @@ fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
             // The month of 3.002 keeps its amount, and gets a rounding.
             let rounding = json!({"event": "rounding", "amount_micros": -2_000, "balance_micros": -12_000_000});
             answer["entries"].as_array_mut().expect("a list").push(rounding);
-            // The sample closed that month two months late, as an upgrade from level 5 would have.
-            answer["missing_times"] = json!([{"from_ms": 0}]);
             until_rounded(cluster);
         }
         check(cluster, line, &answer);

@@ -28,8 +28,6 @@ pub const PARTS: usize = 48;
 pub const DEFAULTS: &str = "";
 /// The directory has this setting once an account may exist.
 const ACCOUNTS_SETTING: &str = "accounts";
-/// The setting with the first time at which this program found the cluster at a feature level with accounts.
-const SINCE_SETTING: &str = "accounts_since";
 /// A record that only has a count can make room when its stamp is this much older than the latest one.
 const IDLE_MS: u64 = 86_400_000;
 
@@ -126,20 +124,6 @@ pub async fn announce_accounts(host: &Host, deadline: Instant) -> Result<(), Set
     };
     try_join_all((0..PARTS).map(setting).map(rewrite).collect::<Vec<_>>()).await?;
     rewrite(ACCOUNTS_SETTING.to_owned()).await.map(drop)
-}
-
-/// A time since which the cluster has surely accepted the payments of every owner.
-pub fn accounts_since_ms(directory: &Directory) -> Option<u64> {
-    Some(u64::from_be_bytes(*directory.settings.get(SINCE_SETTING)?.value.first_chunk()?))
-}
-
-/// Notes that time, unless the directory has it.
-pub async fn note_accounts_since(host: &Host, now_ms: u64, deadline: Instant) -> Result<(), SettingError> {
-    if accounts_since_ms(&host.directory().borrow()).is_some() {
-        return Ok(());
-    }
-    let first = |directory: &Directory| Ok((accounts_since_ms(directory).unwrap_or(now_ms).to_be_bytes().to_vec(), ()));
-    directory_setting::change(host, SINCE_SETTING, deadline, first).await.map(drop)
 }
 
 /// A number that grows with every change of a record.

@@ -11,7 +11,6 @@ use andante_base::{
     words,
 };
 use andante_campaign::{
-    day::DAY_MS,
     limits::MICROS_MAX,
     proto::{AccountEntry, Adjustment, FieldChange, StatementPart},
 };
@@ -29,8 +28,6 @@ use super::{
 pub const MONTHS_KEY: u64 = 1;
 /// The reference of the payment that stands for all those from before the account began.
 pub const OPENING_REFERENCE: &str = "opening-balance";
-/// A running cluster closes a final month well within this time.
-const CLOSED_WITHIN_MS: u64 = 2 * DAY_MS;
 
 /// Why a request is refused, such as a payment whose reference is already used.
 #[derive(Debug, PartialEq, Eq)]
@@ -98,19 +95,13 @@ fn closed_months<'a>(entries: impl Iterator<Item = &'a AccountEntry>) -> Vec<(Ac
     months
 }
 
-/// When an account with these entries began, if it may lack earlier payments and has no opening balance. That is so if it
-/// was migrated, or if its first month could be invoiced before then. The cluster has had accounts at least since `since_ms`.
-pub fn lacks_payments_until_ms(entries: &[AccountEntry], since_ms: u64, late_window_ms: u64) -> Option<u64> {
-    let began_ms = entries.iter().find(|entry| !entry.is_copy && entry.event != "suspended")?.at_ms;
-    let is_earlier = |entry: &AccountEntry| {
-        if entry.event != "month_closed" {
-            return entry.event == "migrated";
-        }
-        let last_day = *calendar::month(figure(entry, "first_day") as u32).end();
-        u64::from(last_day + 1) * DAY_MS + late_window_ms + CLOSED_WITHIN_MS < began_ms.min(since_ms)
-    };
-    let has_opening = entries.iter().any(|entry| entry.id == OPENING_REFERENCE);
-    (!has_opening && entries.iter().any(is_earlier)).then_some(began_ms)
+/// When an account with these entries began, if it was migrated and has no opening balance. It may then lack earlier
+/// payments, because the directory kept only the latest ones.
+pub fn lacks_payments_until_ms(entries: &[AccountEntry]) -> Option<u64> {
+    if entries.iter().any(|entry| entry.id == OPENING_REFERENCE) {
+        return None;
+    }
+    entries.iter().find(|entry| entry.event == "migrated").map(|entry| entry.at_ms)
 }
 
 /// The differences between two records in the values that an operator sets.

@@ -108,7 +108,6 @@ impl Chore for Migration {
 }
 
 async fn repair_round(management: &Management, migrated: &mut Option<u64>) -> Result<(), ApiError> {
-    Box::pin(owners::note_accounts_since(management.host(), management.agreed_ms(), Instant::now() + WAIT_MAX)).await?;
     let accounts = &management.accounts;
     let directory = accounts.directory();
     let revision = Some(owners::revision(&directory));

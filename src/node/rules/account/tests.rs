@@ -125,16 +125,18 @@ fn each_closed_month_is_rounded_once_and_reopening_takes_its_rounding_back() {
 }
 
 #[test]
-fn an_account_lacks_payments_if_a_month_was_due_before_the_cluster_had_accounts() {
+fn only_a_migrated_account_without_an_opening_balance_lacks_payments() {
     let mut account = Kept::default();
     account.change(0, |edit| edit.close_month(20_878, 1, &[]));
-    let closed_ms = 20_917 * DAY_MS;
-    account.journal[0].at_ms = closed_ms;
-    assert_eq!(lacks_payments_until_ms(&account.journal, closed_ms, 0), Some(closed_ms));
-    assert_eq!(lacks_payments_until_ms(&account.journal, closed_ms, 7 * DAY_MS), None);
-    assert_eq!(lacks_payments_until_ms(&account.journal, 20_880 * DAY_MS, 0), None);
+    account.journal[0].at_ms = 21_000 * DAY_MS;
+    assert_eq!(lacks_payments_until_ms(&account.journal), None, "a month that closed late proves nothing");
+
+    let mut account = Kept::default();
+    account.change(0, |edit| edit.migrate(&OwnerRecord { credit_limit_micros: Some(5), ..Default::default() }, &[], 0));
+    account.journal[0].at_ms = 7;
+    assert_eq!(lacks_payments_until_ms(&account.journal), Some(7));
     assert_eq!(account.pay(OPENING_REFERENCE, 1, false), Ok(false));
-    assert_eq!(lacks_payments_until_ms(&account.journal, closed_ms, 0), None);
+    assert_eq!(lacks_payments_until_ms(&account.journal), None);
 }
 
 proptest! {

@@ -3,11 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1;
-use andante_base::{
-    feature,
-    owners::{DEFAULTS, accounts_since_ms},
-    work::checkpoint,
-};
+use andante_base::{feature, owners::DEFAULTS, work::checkpoint};
 use andante_campaign::proto::{AccountEntry, Caller, FieldChange, LostTime};
 use andante_macros::boxed;
 use andante_rules::account::{entry_of, lacks_payments_until_ms};
@@ -17,11 +13,7 @@ use super::{PAGE_SIZE_MAX, begin, name, page_size};
 use crate::{
     Management,
     counts::names_of,
-    requests::{
-        admission::{record, terms_of},
-        campaign::check_owner,
-        error::ApiError,
-    },
+    requests::{admission::record, campaign::check_owner, error::ApiError},
 };
 
 /// Lists a page of an owner's journal. A page token is the number of the entries before its page.
@@ -44,7 +36,7 @@ pub async fn list_journal(
     management.require_level(feature::ACCOUNTS, "the journals of owners")?;
     let (_, mut entries) = management.accounts.account(&name, Some(0), deadline).await?;
     let journal = management.accounts.journal(names_of(&record(management, &name)), deadline).await?;
-    let missing_times = missing_times(management, &name, &entries, journal.lost);
+    let missing_times = missing_times(&entries, journal.lost);
     entries.extend(journal.adjustments.into_iter().map(entry_of));
     // A closed month has copied its adjustments. An id can be used again when its adjustment has expired.
     let mut copies = BTreeSet::new();
@@ -81,16 +73,11 @@ pub(super) async fn read_missing_times(
     }
     let (_, entries) = management.accounts.account(owner, Some(0), deadline).await?;
     let lost = management.accounts.journal(Vec::new(), deadline).await?.lost;
-    Ok(missing_times(management, owner, &entries, lost))
+    Ok(missing_times(&entries, lost))
 }
 
 /// Joins what the shards have noted about the same restore or recovery, and adds the time before the account.
-fn missing_times(
-    management: &Management,
-    owner: &str,
-    entries: &[AccountEntry],
-    lost: Vec<LostTime>,
-) -> Vec<v1::MissingTime> {
+fn missing_times(entries: &[AccountEntry], lost: Vec<LostTime>) -> Vec<v1::MissingTime> {
     let mut by_start: BTreeMap<u64, u64> = BTreeMap::new();
     for LostTime { from_ms, until_ms, .. } in lost {
         let known_ms = by_start.entry(from_ms.max(1)).or_default();
@@ -103,10 +90,7 @@ fn missing_times(
             _ => times.push(v1::MissingTime { from_ms, until_ms }),
         }
     }
-    let since_ms = accounts_since_ms(&management.host().directory().borrow()).unwrap_or(u64::MAX);
-    let terms = terms_of(management, &record(management, owner));
-    let window_ms = terms.map_or(management.cluster_settings().late_window_ms, |terms| terms.late_window_ms());
-    let began_ms = lacks_payments_until_ms(entries, since_ms, window_ms);
+    let began_ms = lacks_payments_until_ms(entries);
     times.extend(began_ms.map(|until_ms| v1::MissingTime { from_ms: 0, until_ms }));
     times
 }
