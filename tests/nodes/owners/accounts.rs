@@ -217,6 +217,24 @@ async fn changes_that_leave_a_campaign_uncovered_warn_and_a_repeat_says_what_sta
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_change_of_owner_warns_if_the_former_owners_placements_exceed_its_credit() {
+    let served = Served::start().await;
+    let client = connect(served.grpc);
+    for (name, limit_micros, warns) in [("covered", 100_000_000, false), ("short", 999, true)] {
+        served.create(CampaignSpec { owner: name.into(), ..spec(name) }).await;
+        served.place(&format!("track-{name}")).await;
+        client.set_terms(limit(name, limit_micros)).await.expect("sets");
+        let transfer = v1::UpdateCampaignRequest {
+            spec: Some(CampaignSpec { name: name.into(), owner: "buyer".into(), ..Default::default() }),
+            update_mask: Some(prost_types::FieldMask { paths: vec!["owner".into()] }),
+            ..Default::default()
+        };
+        let warnings = client.update_campaign(transfer).await.expect("transfers").warnings;
+        assert_eq!(warnings.concat().contains("beyond its credit"), warns, "{name}: {warnings:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_first_register_says_which_campaigns_and_opt_ins_it_stops() {
     let served = guarded().await;
     let operator = Caller::operator(&served);

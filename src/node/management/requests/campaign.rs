@@ -19,7 +19,9 @@ use super::{
     admission::{Admission, Draft, Edit, Verdict},
     changes,
     error::ApiError,
-    opt_in, page, shown,
+    opt_in,
+    owner::cover,
+    page, shown,
 };
 use crate::{CampaignView, ListFilter, ListQuery, Management, WriteError};
 
@@ -351,8 +353,13 @@ pub async fn update(
         };
         match admission.book(booking, deadline, update).await {
             Ok((view, true)) => return Ok(repeated(management, &view)),
-            Ok((view, false)) => {
-                return Ok(v1::UpdateCampaignResponse { campaign: Some(shown(management, &view)), warnings, changes });
+            Ok((updated, false)) => {
+                warnings.extend(cover::of_former_owner(management, &view.campaign, spec, deadline).await);
+                return Ok(v1::UpdateCampaignResponse {
+                    campaign: Some(shown(management, &updated)),
+                    warnings,
+                    changes,
+                });
             }
             Err(WriteError::Refused { refusal: proto::Refusal::StaleRevision, .. })
                 if expected == Version::ANY && tries < UPDATE_TRIES => {}

@@ -66,7 +66,7 @@ enum Imported {
     Updated(Vec<FieldChange>, Option<String>),
     /// This result, for a campaign that kept a setting which is newer than the record.
     KeptNewer(Box<Imported>),
-    /// This result, with a warning about tracks that are blocked or that the register lacks.
+    /// This result, with a warning about its tracks or its former owner's credit.
     Warned(Box<Imported>, String),
     /// The failure does not have the record's position and name yet.
     Failed(v1::ImportFailure),
@@ -427,7 +427,7 @@ async fn try_import(
         Compared::Refused(code, why) => return Ok(Some(refused(code, why))),
         Compared::Changed(changes) => changes,
     };
-    let Verdict { spec: new, admitted, track_warnings, .. } = verdict?;
+    let Verdict { spec: new, admitted, track_warnings: mut notes, .. } = verdict?;
     admitted?;
     let booking = admission.booking(Some(&there.campaign), &new);
     if writes {
@@ -446,7 +446,10 @@ async fn try_import(
             .await
         };
         match admission.book(booking, deadline, update).await {
-            Ok(_) => {}
+            Ok(_) => {
+                let until = deadline.min(Instant::now() + try_for);
+                notes.extend(super::owner::cover::of_former_owner(management, &there.campaign, new, until).await);
+            }
             Err(WriteError::Refused { refusal: StaleRevision | NotFound, .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         }
@@ -454,7 +457,7 @@ async fn try_import(
         Box::pin(foresee_cut(job, &there.campaign, &new)).await?;
         admission.foresee(booking, deadline).await?;
     }
-    Ok(result(Imported::Updated(changes, warnings::postponed(old, &new, now_ms)).with_warnings(&track_warnings)))
+    Ok(result(Imported::Updated(changes, warnings::postponed(old, &new, now_ms)).with_warnings(&notes)))
 }
 
 /// Refuses a budget that the book would surely refuse, because placements from it may still bill.

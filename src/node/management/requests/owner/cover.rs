@@ -1,6 +1,7 @@
 //! Warns if a change leaves an owner with a negative free credit. No change fails for lack of a warning.
 
 use andante_base::{owners::DEFAULTS, records::OwnerRecord};
+use andante_campaign::proto::{Campaign, Spec};
 use andante_macros::boxed;
 use andante_rules::{credit::Credit as _, standing};
 use tokio::time::Instant;
@@ -20,6 +21,40 @@ const NAMED_MAX: usize = 20;
 #[boxed]
 pub(in crate::requests) async fn warnings(management: &Management, owner: &str, deadline: Instant) -> Vec<String> {
     of_owner(management, &record(management, owner), management.default_limit_micros(), part_of(deadline)).await
+}
+
+/// The warning about the owner whom a campaign has just left, if its placements there may bill more than its credit covers.
+/// Until then the budget limited them, but the new owner may raise that. `before` is the campaign as it was.
+#[boxed]
+pub(in crate::requests) async fn of_former_owner(
+    management: &Management,
+    before: &Campaign,
+    new: &Spec,
+    deadline: Instant,
+) -> Option<String> {
+    let name = &before.spec.as_ref()?.owner;
+    let has_had_tokens = before.next_allowance > 1;
+    if *name == new.owner || !has_had_tokens {
+        return None;
+    }
+    let record = record(management, name);
+    let default_limit_micros = management.default_limit_micros();
+    record.limit_in_force(default_limit_micros)?;
+    let Ok((_, count)) = admission::count(management, name, part_of(deadline)).await else {
+        return Some(unknown(name));
+    };
+    let free_micros = standing::usage(&record, &count, default_limit_micros).free_credit_micros();
+    (free_micros < 0).then(|| {
+        format!(
+            "the former owner {name:?} now has a free credit of {}. Its earlier placements can still bill, so it may be \
+             billed beyond its credit, above all if the budget is raised",
+            standing::signed_money(free_micros)
+        )
+    })
+}
+
+fn unknown(owner: &str) -> String {
+    format!("a shard did not answer in time, so it is unknown whether the credit of {owner:?} covers its campaigns")
 }
 
 /// The warnings about the new record of an owner or of the default terms, if it lowers a limit.
@@ -60,9 +95,7 @@ async fn of_owner(
         return Vec::new();
     }
     let Ok((_, count)) = admission::count(management, name, deadline).await else {
-        return vec![format!(
-            "a shard did not answer in time, so it is unknown whether the credit of {name:?} covers its campaigns"
-        )];
+        return vec![unknown(name)];
     };
     let usage = standing::usage(record, &count, default_limit_micros);
     let mut warnings = Vec::from_iter(standing::uncovered(name, usage.free_credit_micros(), usage.open_budgets_micros));
