@@ -338,7 +338,9 @@ fn describe_later_spend(shown: &RestoreSummary) -> String {
         }
         LaterSpend::Ignored => "They can now spend that money again, so lower their budgets by it.".to_owned(),
         LaterSpend::HeldBack => format!(
-            "All their unspent money, {}, {is} held back until their flights end.",
+            "All their unspent money, {}, {is} held back until their flights end.\n\
+             Held-back money counts as free credit. Before labels book again, charge them for what they spent since the \
+             backup, with `andante adjust`.",
             money(shown.held_back_micros)
         ),
         LaterSpend::Paused => format!(

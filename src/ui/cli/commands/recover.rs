@@ -176,7 +176,8 @@ fn describe(report: &Report, has_lost_at: bool) -> String {
     }
     text += &format!(
         "held back     {} from {}, because the lost nodes may have billed it\n\
-         Outcomes that are reported later can still be billed from this money.\n{}",
+         Outcomes that are reported later can still be billed from this money.\n\
+         Held-back money counts as free credit. Suspend the owners that pay in advance until you have charged their lost spend.\n{}",
         money(micros),
         counted(held_back.len() as u64, "campaign"),
         held_back_table(held_back)
@@ -280,6 +281,7 @@ mod tests {
             "removed nodes 1, 2",
             "assumed to be the same time",
             "held back     0.78 from 12 campaigns",
+            "counts as free credit",
             "2026-01-01T00:00:00Z",
             "c12",
             "2 more",

@@ -90,7 +90,8 @@ fn consequences(campaign: &Campaign, currency: &str) -> Vec<String> {
             "The campaign has spent {spent}. The other {left} of its budget are not charged, except for late plays."
         ),
         late("be billed") + " The total never exceeds the budget.",
-        "If you have a credit limit, the unspent money is free for other campaigns after that time.".to_owned(),
+        "If you have a credit limit, the unspent money is free for other campaigns at once, apart from those late plays."
+            .to_owned(),
     ]);
     all
 }
