@@ -9926,7 +9926,7 @@ pub mod backup_service_server {
 /// A listener, their candidate tracks and the length of their slate. ScoreRequest has more about the fields of the same name.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BuildSlateRequest {
-    /// An optional id of up to 64 bytes. It is used only for tracing.
+    /// An optional id of up to 64 bytes. It appears in traces and in the decision log.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
     /// Required. A stable, pseudonymous id of the listener, 1 to 128 bytes.
@@ -10045,7 +10045,7 @@ pub struct RefusedOffer {
 )]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScoreRequest {
-    /// An optional id of up to 64 bytes. It is used only for tracing.
+    /// An optional id of up to 64 bytes. It appears in traces and in the decision log.
     #[prost(string, tag = "1")]
     pub request_id: ::prost::alloc::string::String,
     /// Required. A stable, pseudonymous id of the listener, 1 to 128 bytes.

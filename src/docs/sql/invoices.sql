@@ -1,5 +1,5 @@
 -- Invoices, payments and balances.
--- It needs feed.sql. Amounts are in micros, and a positive balance is a debt.
+-- It needs feed.sql, and owners.json for its check. Amounts are in micros, and a positive balance is a debt.
 CREATE MACRO figure(changes, name) AS
     [c.after FOR c IN from_json(changes, '[{"field": "VARCHAR", "after": "VARCHAR"}]') IF c.field = name][1]::BIGINT;
 
@@ -39,7 +39,32 @@ SELECT owner, month, coalesce(plays_micros, 0) AS plays_micros, coalesce(adjuste
 FROM closed FULL JOIN exported USING (owner, month);
 
 -- The balance has the invoices and the adjustments of open months, less the payments.
+CREATE VIEW balances AS
 SELECT owner, coalesce(sum(invoiced_micros), 0) AS invoiced_micros, coalesce(sum(paid_micros), 0) AS paid_micros,
     sum(coalesce(invoiced_micros, adjusted_micros, -paid_micros)) AS balance_micros
 FROM (FROM months UNION ALL BY NAME FROM payments)
-GROUP BY owner ORDER BY owner;
+GROUP BY owner;
+
+-- The cluster's own figures. It has no rows without owners.json.
+CREATE VIEW accounts AS
+WITH listed AS (
+    SELECT from_json(content, '{"balances_micros": "MAP(VARCHAR, BIGINT)", "owners": [{"name": "VARCHAR", "paid_micros": "BIGINT"}]}') AS it
+    FROM read_text('owners.json*') WHERE parse_filename(filename) = 'owners.json'
+)
+SELECT b.key AS owner, b.value AS balance_micros, o.paid_micros
+FROM (SELECT unnest(map_entries(it.balances_micros)) AS b FROM listed)
+    LEFT JOIN (SELECT unnest(it.owners) AS o FROM listed) ON o.name = b.key;
+
+-- Only a row without a warning agrees with the cluster.
+SELECT owner, coalesce(invoiced_micros, 0) AS invoiced_micros, coalesce(b.paid_micros, 0) AS paid_micros,
+    coalesce(b.balance_micros, 0) AS balance_micros,
+    CASE
+        WHEN NOT EXISTS (FROM accounts) THEN 'unchecked, because owners.json is missing or has no balances'
+        WHEN coalesce(a.balance_micros, 0) != coalesce(b.balance_micros, 0)
+            THEN format('incomplete files, because the cluster has the balance {}', coalesce(a.balance_micros, 0))
+        WHEN a.paid_micros != coalesce(b.paid_micros, 0)
+            THEN format('incomplete files, because the cluster has payments of {}', a.paid_micros)
+    END AS warning
+FROM balances b FULL JOIN accounts a USING (owner)
+WHERE b.owner IS NOT NULL OR a.balance_micros != 0 OR a.paid_micros != 0
+ORDER BY owner;

@@ -9,7 +9,7 @@ use andante_testkit::{
     skip::or_skip,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::duckdb::{DuckDb, guide_query};
 use crate::common::{Mode, plays::Plays, repository, succeed};
@@ -128,14 +128,33 @@ impl History {
                 assert!(page.contains(&format!("{before}{balance}")), "{balance} is not in {page}");
             }
         }
+        fs::write(self.plays.path("owners.json"), self.plays.exits(0, "owner list --json").0).expect("writes");
         self.plays.exits(0, "feed run export --once");
         let invoices = "SELECT owner, list(invoiced_micros ORDER BY month) AS invoices FROM months WHERE month < '2027-05' GROUP BY ALL";
         let (views, balances) = guide_query("Invoices, payments and balances.").rsplit_once(';').expect("has views");
         let sql = format!(
-            "{views}; SELECT invoices, paid_micros, balance_micros FROM ({balances}) JOIN ({invoices}) USING (owner) ORDER BY owner"
+            "{views}; SELECT invoices, paid_micros, balance_micros, warning FROM ({balances}) JOIN ({invoices}) USING (owner) ORDER BY owner"
         );
-        let row = |it: &Account| json!({"invoices": it.invoices, "paid_micros": it.payments.values().sum::<i64>(), "balance_micros": it.balance()});
+        let row = |it: &Account| json!({"invoices": it.invoices, "paid_micros": it.payments.values().sum::<i64>(), "balance_micros": it.balance(), "warning": null});
         assert_eq!(duckdb.query(cluster.dir(), &sql), self.books.each_ref().map(row));
+    }
+
+    /// Removes the export's first day, which has the first entries of all accounts, and then the cluster's balances.
+    fn audit_too_few_files(&self, duckdb: &DuckDb) {
+        fs::write(self.plays.path("owners.json"), self.plays.exits(0, "owner list --json").0).expect("writes");
+        self.plays.exits(0, "feed run export --once");
+        let sql = guide_query("Invoices, payments and balances.");
+        let assert_warnings = |expected: &str| {
+            let rows = duckdb.query(self.plays.cluster.dir(), sql);
+            let warns = |row: &&Value| row["warning"].as_str().is_some_and(|warning| warning.starts_with(expected));
+            assert_eq!(rows.iter().filter(warns).count(), OWNERS.len(), "{rows:?}");
+        };
+        let days = fs::read_dir(self.plays.path("export/feed/v1")).expect("lists");
+        let first = days.map(|day| day.expect("a folder").path()).min().expect("the export has a day");
+        fs::remove_dir_all(first).expect("removes");
+        assert_warnings("incomplete files");
+        fs::remove_file(self.plays.path("owners.json")).expect("removes");
+        assert_warnings("unchecked");
     }
 
     /// Follows "Repeat what was lost", with the commands of its table.
@@ -197,6 +216,9 @@ fn play(seed: u64) {
     history.plays.exits(0, &format!("backup restore {}", lost.path("saved").display()));
     history.repeat_what_was_lost(&lost, &duckdb);
     history.audit(&duckdb);
+    history.go_to(6, faketime.trim());
+    history.book_entries();
+    history.audit_too_few_files(&duckdb);
 }
 
 #[test]

@@ -107,6 +107,13 @@ fn a_play_log_joined_with_the_feed_shows_exactly_the_unbilled_plays_and_fraud_is
         fs::rename(plays.path("erased.parquet"), plays.path(file)).expect("replaces the file");
     }
     assert_eq!((query(&format!("{hashes};\n{files}")), duckdb.reconcile(&plays)), (vec![], totals));
+    let decisions = "SELECT unnest([any_value(h), 'other']) AS listener, 'request' AS request_id FROM hashes t(h)";
+    let erase = guide_query("Erase them from one file.").replace("FILE", "two.parquet");
+    let erased = query(&format!("{hashes};\nCOPY ({decisions}) TO 'two.parquet';\n{erase};\nFROM 'erased.parquet'"));
+    assert_eq!(
+        erased,
+        [json!({"listener": null, "request_id": null}), json!({"listener": "other", "request_id": "request"})]
+    );
 
     let mut anonymous = plays.spawn("feed run anonymous --reader other --omit-listeners --decisions 100% --json");
     anonymous.until_it_prints("recording", 1);

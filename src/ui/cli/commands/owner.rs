@@ -202,7 +202,15 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Command::Add(args) => add::run(&client, args, output).await?,
         Command::List { in_debt: true, .. } => output.result(&terms::debtors(&client, "").await?, debtors)?,
-        Command::List { .. } => output.result(&terms::all_owners(&client, Default::default()).await?, list)?,
+        Command::List { common, .. } => {
+            let mut listed = terms::all_owners(&client, Default::default()).await?;
+            if common.json {
+                // An audit needs the balance of every owner, also of one that has neither terms nor credit.
+                let known = v1::ListOwnersRequest { all_known: true, ..Default::default() };
+                listed.balances_micros = terms::all_owners(&client, known).await?.balances_micros;
+            }
+            output.result(&listed, list)?;
+        }
         Command::Journal { owner, .. } => journal::show(&client, owner.unwrap_or_default(), output).await?,
         Command::SetTerms(args) => set_terms(&client, args, output).await?,
         Command::SetCredit { named: Named { owner, .. }, limit: Limit(credit_limit_micros) } => {
