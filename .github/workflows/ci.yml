@@ -1,4 +1,4 @@
-# Runs .ci/run for each change and `.ci/run full` with the security advisories every night. For a tag, it also publishes
+# Runs the steps of .ci/run for each change, and all steps with the security advisories every night. For a tag, it also publishes
 # the program, the Debian package and the clients. After an edit, check this file with actionlint.
 name: CI
 
@@ -24,13 +24,19 @@ defaults:
     shell: bash
 
 jobs:
+  # The job `checked` has the steps that use the optimised build, and the job `dev` has the others.
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        build: [dev, checked]
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 150 || 350 }}
     env:
       # A skipped check fails the run, unless it needs the maintainers' folder ../shared.
       ANDANTE_STRICT: "1"
-      TIER: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || '' }}
+      TIER: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || 'always' }}
+      BUILD: ${{ matrix.build }}
     container:
       # The image pins the toolchain, and is the Debian release that .ci/run is written for.
       image: rust:1.95.0-bookworm
@@ -55,16 +61,26 @@ jobs:
           init-shell: none
       - uses: Swatinem/rust-cache@v2
         with:
-          key: ${{ env.TIER }}
+          key: ${{ env.TIER }}-${{ matrix.build }}
           cache-on-failure: true
           save-if: ${{ github.ref == 'refs/heads/main' }}
       - name: Run the checks
-        run: bash .ci/run ${TIER:+"$TIER"}
+        run: |
+          mapfile -t steps < <(awk -v tier="$TIER" -v build="$BUILD" '
+            /^#/ { next }
+            ($2 == "always" || $2 == tier) && (/build-checked/ ? "checked" : "dev") == build { print $1 }' .ci/steps)
+          bash .ci/run "${steps[@]}"
+      # The other checks compile the client against Debian's gRPC, which is older than the version in its POM.
+      - name: Build the Java client with Maven
+        if: matrix.build == 'dev'
+        run: |
+          apt-get install -q -y --no-install-recommends maven
+          mvn --batch-mode --no-transfer-progress --file src/client/java/pom.xml package
       - name: Keep the logs and the plans of failed runs
         if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: failures
+          name: failures-${{ matrix.build }}
           path: |
             chaos-failures/
             target/chaos-failures/
