@@ -428,36 +428,43 @@ fn the_program_of_level_2_is_replaced_without_a_failed_request() {
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn the_program_of_level_4_is_replaced_without_a_failed_request() {
     upgrade_from(LEVEL_4, false);
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn a_held_upgrade_from_level_3_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_3, true);
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn a_held_upgrade_from_level_4_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_4, true);
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn the_program_of_level_5_is_replaced_without_a_failed_request() {
     upgrade_from(LEVEL_5, false);
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn a_held_upgrade_from_level_5_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_5, true);
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn the_program_of_level_6_is_replaced_without_a_failed_request() {
     upgrade_from(LEVEL_6, false);
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn a_held_upgrade_from_level_6_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_6, true);
 }

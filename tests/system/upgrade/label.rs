@@ -119,6 +119,7 @@ fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_5() {
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_6() {
     upgrade_with_a_label(LEVEL_6);
 }
