@@ -40,11 +40,11 @@ const WINDOW_MAX_MS: f64 = 2.0 * DAY_MS as f64;
 /// A window with fewer samples ends only at its longest length.
 const WINDOW_SAMPLES_MIN: u64 = 100;
 /// Counts lose half of their weight in a week.
-const HALF_LIFE_MS: f64 = 7.0 * DAY_MS as f64;
+pub(super) const HALF_LIFE_MS: f64 = 7.0 * DAY_MS as f64;
 /// A row that has missed the ends of more windows is empty.
 const DECAYS_KEPT: usize = 128;
 /// The memory of the recent rate of requests.
-const RECENT_MS: f64 = HOUR_MS as f64;
+pub(super) const RECENT_MS: f64 = HOUR_MS as f64;
 /// A silence up to now lowers the rate only after this time, because it is usually a pause.
 const SILENCE_MS: u64 = 300_000;
 /// A longer time between two requests is a jump of the clock.

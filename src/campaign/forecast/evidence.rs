@@ -1,8 +1,9 @@
 //! Pools the counts of all nodes, and estimates rates, shares and their uncertainty from them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Range};
 
 use super::{
+    counts::{HALF_LIFE_MS, RECENT_MS},
     grid::BANDS,
     repeats::Sketches,
     row::{ROW_BYTES, Row, WINDOWS},
@@ -11,7 +12,7 @@ use crate::{
     day::{DAY_MS, HOUR_MS},
     history::sketch::Sketch,
     proto::{CountedRows, CountedSource, CountedTraffic, CountedWindow, RepeatSketch, SurfaceOutcomes},
-    traffic::{Shape, hour_of_week},
+    traffic::Shape,
 };
 
 /// Traffic is taken as even if the observations and the flight lie much closer together than this. The weekly pattern
@@ -29,8 +30,8 @@ const SIGNIFICANT: f64 = 9.0;
 const NEW_TRACK_SAMPLES: f64 = 2.0;
 /// A track is new if it has had less than this part of its recent share of the requests in the older times.
 const NEW_TRACK_SHARE: f64 = 0.6;
-/// A node's recent rate counts in full once it has observed this time.
-const WARM_UP_MS: f64 = 60_000.0;
+/// For this long after a node has handed over its counts, a new node is taken for its replacement.
+const REPLACEMENT_MS: u64 = 28 * DAY_MS;
 /// An assumed share weighs as much as this many observations.
 const SHARE_PRIOR: f64 = 30.0;
 /// The share of offers that a ranker is assumed to claim if it does not say where its slate ends.
@@ -188,47 +189,118 @@ impl Evidence {
         (blend(blend(prior, billed_and_known(&all)), billed_and_known(&here)), billed_and_known(&all).1)
     }
 
-    /// The windows of the whole cluster. `week` is the pattern of all markets.
-    pub(super) fn history(&self, now_ms: u64, week: &Shape) -> History {
-        let rate = |node: &CountedTraffic| {
-            let sum = |of: fn(&CountedWindow) -> f64| node.windows.iter().map(of).sum::<f64>();
-            // A node with a single request has no rate yet.
-            (sum(|window| window.requests) - 1.0).max(0.0) / sum(CountedWindow::observed_ms).max(1.0)
-        };
-        let all_rates = self.nodes.iter().map(rate).sum::<f64>().max(f64::MIN_POSITIVE);
-        let mut windows: [CountedWindow; WINDOWS] = std::array::from_fn(|_| CountedWindow::empty());
-        for node in &self.nodes {
-            let share = rate(node) / all_rates;
-            for (pooled, window) in windows.iter_mut().zip(&node.windows) {
-                // The sample's weights add up to the requests only on average.
-                let counted = (window.weight + 1.0) / (window.requests + 1.0);
-                *pooled = pooled.joined(window, share * counted);
+    /// Adds up the windows of all nodes. A node has the same share of a time as of the requests in that time.
+    ///
+    /// A new node takes over requests from the older ones, so it has no share of the time before it came. If it
+    /// `replaces_lost_counts`, its traffic stands for that time too.
+    fn pooled_windows(&self, week: &Shape, replaces_lost_counts: bool) -> [CountedWindow; WINDOWS] {
+        let own_spans: Vec<[Span; WINDOWS]> = self.nodes.iter().map(|node| self.spans(node, week)).collect();
+        let mut all_spans = own_spans.concat();
+        if replaces_lost_counts {
+            for node in &self.nodes {
+                let level = self.level(&whole(&node.windows), week);
+                all_spans.push(Span { ago_ms: node.observed_ms as f64..f64::INFINITY, level });
             }
         }
+        let mut windows: [CountedWindow; WINDOWS] = std::array::from_fn(|_| CountedWindow::empty());
+        for (node, spans) in self.nodes.iter().zip(&own_spans) {
+            for (at, span) in spans.iter().enumerate() {
+                let of_cluster: f64 = all_spans.iter().map(|other| other.level * span.part_within(other)).sum();
+                let share = if of_cluster > 0.0 { span.level / of_cluster } else { 0.0 };
+                let window = &node.windows[at];
+                // The sample's weights add up to the requests only on average.
+                let counted = (window.weight + 1.0) / (window.requests + 1.0);
+                windows[at] = windows[at].joined(window, share * counted);
+            }
+        }
+        windows
+    }
+
+    /// The times of a node's windows.
+    fn spans(&self, node: &CountedTraffic, week: &Shape) -> [Span; WINDOWS] {
+        let current_ms = node.windows[2].observed_ms();
+        let latest_ms = current_ms + node.windows[1].observed_ms();
+        // The oldest window has faded, so it reaches further back than its length says.
+        let bounds_ms = [latest_ms.max(node.observed_ms as f64), latest_ms, current_ms, 0.0];
+        std::array::from_fn(|at| {
+            let window = &node.windows[at];
+            let level = window.requests / mass(window, week, self.observed_ms() as f64 / PATTERN_MS).max(1.0);
+            Span { ago_ms: bounds_ms[at + 1]..bounds_ms[at], level }
+        })
+    }
+
+    /// The requests in a millisecond of an average hour, as a window shows them.
+    fn level(&self, window: &CountedWindow, week: &Shape) -> f64 {
+        window.weight / mass(window, week, self.observed_ms() as f64 / PATTERN_MS).max(1.0)
+    }
+
+    /// Whether a new node has replaced one whose counts were lost. The latest hour then has more requests than the counts
+    /// explain.
+    fn replaces_lost_counts(&self, now_ms: u64, week: &Shape) -> bool {
+        let has_taken_over =
+            |node: &CountedTraffic| node.taken_over_ms > 0 && now_ms < node.taken_over_ms + REPLACEMENT_MS;
+        if self.nodes.iter().any(has_taken_over) {
+            return false;
+        }
+        let if_complete = self.level(&whole(&self.pooled_windows(week, false)), week);
+        let if_lost = self.level(&whole(&self.pooled_windows(week, true)), week);
+        let requests: f64 = self.nodes.iter().map(|node| node.recent_requests).sum();
+        let recent_ms = self.nodes.iter().map(|node| node.recent_ms).fold(1.0, f64::max);
+        let strength = (self.observed_ms() as f64 / PATTERN_MS).min(1.0);
+        let pattern = 1.0 + strength * (recent_pattern(week, now_ms) - 1.0);
+        requests / recent_ms > pattern * if_complete.midpoint(if_lost)
+    }
+
+    /// The windows of the whole cluster. `week` is the pattern of all markets.
+    pub(super) fn history(&self, now_ms: u64, week: &Shape) -> History {
+        let windows = self.pooled_windows(week, self.replaces_lost_counts(now_ms, week));
         let observed_ms = self.observed_ms() as f64;
-        let level = |window: &CountedWindow| window.weight / mass(window, week, observed_ms / PATTERN_MS).max(1.0);
         let earlier = &windows[0];
         let later = windows[1].joined(&windows[2], 1.0);
-        let mut history = History { now_ms, observed_ms, scale: 1.0, ..History::default() };
+        let mut history = History { now_ms, observed_ms, ..History::default() };
         let weights: f64 = self.nodes.iter().map(|node| node.drift_weight).sum();
         if earlier.weight > 0.0 && later.weight > 0.0 {
             history.measured_lag_ms = earlier.lag_ms(&later);
-            let change = (level(&later) / level(earlier)).ln();
+            let change = (self.level(&later, week) / self.level(earlier, week)).ln();
             let noise = 1.0 / earlier.requests.max(1.0) + 1.0 / later.requests.max(1.0);
             history.common_drift_per_ms = (change * change - noise).max(0.0) / history.measured_lag_ms;
             let sum: f64 = self.nodes.iter().map(|node| node.drift_per_ms * node.drift_weight).sum();
             history.track_drift_per_ms = (sum / weights.max(1.0)).max(0.0);
         }
-        // A new node takes over requests that the older ones have counted too. Only the recent rates add up then.
-        let recent = |node: &CountedTraffic| node.recent_requests / node.recent_ms.max(WARM_UP_MS);
-        let all_recent: f64 = self.nodes.iter().map(recent).sum();
-        let new: f64 = self.nodes.iter().filter(|node| (node.observed_ms as f64) < observed_ms / 2.0).map(recent).sum();
-        if observed_ms > PATTERN_MS && new > all_recent / 10.0 {
-            let long_term = level(&earlier.joined(&later, 1.0));
-            history.scale = (all_recent / week.weight(hour_of_week(now_ms)) / long_term).clamp(0.25, 2.0);
-        }
         History { windows, ..history }
     }
+}
+
+/// A time in the past, with a node's requests in a millisecond of an average hour.
+#[derive(Clone)]
+struct Span {
+    ago_ms: Range<f64>,
+    level: f64,
+}
+
+impl Span {
+    /// The part of this time that lies within the other one. Older times weigh less, as their counts do.
+    fn part_within(&self, other: &Self) -> f64 {
+        let weight = |from_ms: f64, until_ms: f64| (-from_ms / HALF_LIFE_MS).exp2() - (-until_ms / HALF_LIFE_MS).exp2();
+        let shared = weight(self.ago_ms.start.max(other.ago_ms.start), self.ago_ms.end.min(other.ago_ms.end));
+        if shared > 0.0 { shared / weight(self.ago_ms.start, self.ago_ms.end) } else { 0.0 }
+    }
+}
+
+fn whole(windows: &[CountedWindow]) -> CountedWindow {
+    windows.iter().fold(CountedWindow::empty(), |sum, window| sum.joined(window, 1.0))
+}
+
+/// The weekly pattern of the latest hours, which fade as a node's recent requests do.
+fn recent_pattern(week: &Shape, now_ms: u64) -> f64 {
+    const STEP_MS: u64 = HOUR_MS / 6;
+    let kept = (-(STEP_MS as f64) / RECENT_MS).exp();
+    let mut pattern = 1.0;
+    for until_ms in (now_ms.saturating_sub(6 * HOUR_MS)..=now_ms).step_by(STEP_MS as usize) {
+        let of_step = week.mass(until_ms.saturating_sub(STEP_MS), until_ms) / STEP_MS as f64;
+        pattern = kept * pattern + (1.0 - kept) * of_step;
+    }
+    pattern
 }
 
 /// The observed time of a window in milliseconds of an average hour. The pattern applies with a `strength` of up to 1.
@@ -243,8 +315,6 @@ pub(super) struct History {
     now_ms: u64,
     observed_ms: f64,
     windows: [CountedWindow; WINDOWS],
-    /// The factor on all rates.
-    scale: f64,
     /// The relative variances by which the whole traffic and a track's share of it change in a millisecond.
     common_drift_per_ms: f64,
     track_drift_per_ms: f64,
@@ -278,7 +348,7 @@ impl History {
         let strength = ((self.observed_ms + end_ms.saturating_sub(self.now_ms) as f64) / PATTERN_MS).min(1.0);
         Period {
             windows: self.windows.each_ref().map(|window| mass(window, week, strength)),
-            flight: self.scale * (length_ms + strength * (week.mass(start_ms, end_ms) - length_ms)),
+            flight: length_ms + strength * (week.mass(start_ms, end_ms) - length_ms),
             lag_ms: (start_ms - self.now_ms) as f64 + length_ms / 3.0,
         }
     }

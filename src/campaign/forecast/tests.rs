@@ -403,6 +403,127 @@ fn without_a_slate_every_candidate_can_win_until_the_slots_are_full() {
     assert_near(plays(300), 4_000.0 * STREAM_SHARE, 0.12);
 }
 
+/// Nodes that share a traffic of equal requests.
+struct Nodes {
+    now_ms: u64,
+    every_ms: u64,
+    week: Shape,
+    /// The traffic of this moment, as a multiple of what the week expects.
+    surge: f64,
+    due: f64,
+    sent: usize,
+    counts: Vec<Counts>,
+}
+
+impl Nodes {
+    /// Three nodes that have counted for this long. A day has a fifth of its traffic in its first half.
+    fn after(age_ms: u64) -> Self {
+        let weights = std::array::from_fn(|hour| if hour % 24 < 12 { 1.0 } else { 4.0 });
+        let mut nodes = Self {
+            now_ms: START_MS,
+            every_ms: (age_ms / 4_000).min(60_000),
+            week: if age_ms < DAY_MS { Shape::flat() } else { Shape::from_weights(&weights) },
+            surge: 1.0,
+            due: 0.0,
+            sent: 0,
+            counts: (0..3).map(|_| Counts::new(10_000)).collect(),
+        };
+        nodes.serve(age_ms);
+        nodes
+    }
+
+    /// Sends the requests of this time to the nodes in turn.
+    fn serve(&mut self, length_ms: u64) {
+        let relevances = [1.0, 0.9];
+        let organic = Organic::new(SlateRule { length: 1, ..SLATE }, &relevances);
+        for _ in 0..length_ms / self.every_ms {
+            self.due += self.surge * self.week.mass(self.now_ms, self.now_ms + self.every_ms) / self.every_ms as f64;
+            self.now_ms += self.every_ms;
+            while (self.sent as f64) < self.due {
+                self.sent += 1;
+                let seed = chance(self.sent as u64, 7);
+                let request = Request {
+                    now_ms: self.now_ms,
+                    seed,
+                    listener: seed,
+                    surface: "radio",
+                    slot: 1,
+                    market: *b"SE",
+                    has_offers: true,
+                    tracks: &[1, 2],
+                    relevances: &relevances,
+                    typical_relevance: 1.0,
+                    organic: &organic,
+                    skipped: &[],
+                    room: 1,
+                };
+                let node = self.sent % self.counts.len();
+                self.counts[node].count(&request, 1.0, 1);
+            }
+        }
+    }
+
+    fn add(&mut self) {
+        self.counts.push(Counts::new(10_000));
+    }
+
+    fn decommission(&mut self) {
+        let leaving = self.counts.remove(1);
+        self.counts[0].absorb(leaving);
+    }
+
+    /// The forecast of the next week's requests, as a multiple of the true number.
+    fn forecast(&self) -> f64 {
+        let mut evidence = Evidence::default();
+        for counts in &self.counts {
+            evidence.add_windows(counts.summary(self.now_ms, 0));
+        }
+        let history = evidence.history(self.now_ms, &self.week);
+        let week = history.period(&self.week, self.now_ms, self.now_ms + 7 * DAY_MS);
+        history.requests(&week) * self.every_ms as f64 / (7 * DAY_MS) as f64
+    }
+}
+
+#[test]
+fn adding_removing_or_replacing_a_node_leaves_the_forecast_as_it_was() {
+    let mut wrong = Vec::new();
+    for age_ms in [40_000, 3 * HOUR_MS, 40 * HOUR_MS, 12 * DAY_MS] {
+        for (case, adds, removes) in [("add", true, false), ("remove", false, true), ("replace", true, true)] {
+            let mut nodes = Nodes::after(age_ms);
+            if adds {
+                nodes.add();
+                nodes.serve(age_ms / 100);
+            }
+            if removes {
+                nodes.decommission();
+            }
+            for part in [1_000, 100, 10, 4, 2, 1] {
+                nodes.serve(age_ms / part);
+                let forecast = nodes.forecast();
+                if (forecast - 1.0).abs() > 0.03 {
+                    wrong.push(format!("{case} at {age_ms} ms, after a further 1/{part} of that: {forecast:.3}"));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_new_node_stands_for_a_lost_one_but_a_busy_hour_is_not_taken_for_a_loss() {
+    let mut nodes = Nodes::after(4 * DAY_MS);
+    nodes.counts[2] = Counts::new(10_000);
+    nodes.serve(DAY_MS);
+    assert_near(nodes.forecast(), 1.0, 0.03);
+
+    let mut nodes = Nodes::after(4 * DAY_MS);
+    nodes.add();
+    nodes.decommission();
+    nodes.surge = 1.4;
+    nodes.serve(2 * HOUR_MS);
+    assert_near(nodes.forecast(), 1.0, 0.03);
+}
+
 #[test]
 fn a_sudden_hit_is_forecast_from_its_latest_traffic() {
     let mut world = World::new(200_000, 0.0);

@@ -2832,6 +2832,9 @@ pub struct CountedTraffic {
     /// The different listeners of the current week of observed time, and those of the week before.
     #[prost(message, repeated, tag = "16")]
     pub distinct_listeners: ::prost::alloc::vec::Vec<Sketch>,
+    /// When the node last took over the counts of a node that left, or 0.
+    #[prost(uint64, tag = "17")]
+    pub taken_over_ms: u64,
 }
 /// The requests of one period.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -34,6 +34,7 @@ impl Counts {
             window.samples += (sum.samples as f64 * share).round() as u64;
         }
         own.recent_requests += other.recent_requests;
+        own.taken_over_ms = own.until_ms.max(other.until_ms);
         for (slot, outcomes) in &other.outcomes {
             own.outcomes.entry(*slot).or_default().add(1.0, outcomes);
         }
