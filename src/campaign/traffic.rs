@@ -4,8 +4,8 @@
 //! hour; the level (opportunities per millisecond of an average hour) follows within a tenth of the flight, at most
 //! a day, so that a forecast wrong by a factor of two corrects itself early.
 //!
-//! Every pause counts, whether or not the campaign's actor was running. If requests come in batches, their [`rhythm`] takes
-//! the place of the level.
+//! A pause counts whether or not the campaign's actor was running. Only a small part of an unusually long one counts, because
+//! an outage says little about the traffic after it. If requests come in batches, their [`rhythm`] takes the place of the level.
 
 use std::sync::Arc;
 
@@ -46,6 +46,13 @@ pub(crate) const IDLE_MS: u64 = 120_000;
 /// The pause of a batch lasts at least this share of the level's memory, or this long. Shorter pauses even out in the level.
 const PAUSE_SHARE_OF_WINDOW: f64 = 0.1;
 const LONG_PAUSE_MS: f64 = 1_800_000.0;
+
+/// A pause counts in full up to this share of the level's memory, which is about two hours in a flight of a week.
+const USUAL_PAUSE_SHARE_OF_WINDOW: f64 = 0.1;
+/// It also counts up to this many mean distances between two opportunities, which sparse traffic reaches by chance.
+const USUAL_PAUSE_SPACINGS: f64 = 10.0;
+/// It also counts up to this multiple of the longest earlier night, because a pause that comes daily is part of the traffic.
+const USUAL_PAUSE_GROWTH: f64 = 1.25;
 
 /// Batches that are at least this far apart do not follow the hours of the listeners.
 const OWN_HOURS_FROM_MS: f64 = 2.0 * HOUR_MS as f64;
@@ -251,6 +258,7 @@ impl Traffic {
         let is_restored = std::mem::take(&mut self.is_restored);
         let last_ms = self.last_ms.filter(|last_ms| !is_restored || now_ms.saturating_sub(*last_ms) >= IDLE_MS);
         let elapsed_ms = last_ms.map_or(0, |last_ms| now_ms.saturating_sub(last_ms));
+        let counted_ms = elapsed_ms.min(self.usual_pause_max_ms());
         if n > 0 {
             let pause_min_ms = LONG_PAUSE_MS.min(PAUSE_SHARE_OF_WINDOW * self.window_ms);
             self.rhythm.observe(elapsed_ms as f64, n as f64, pause_min_ms);
@@ -264,8 +272,7 @@ impl Traffic {
             return;
         }
         let n = n as f64;
-        let elapsed_ms =
-            elapsed_ms.min(if self.is_known() { HOURS as u64 * HOUR_MS } else { BEFORE_FIRST_MAX_MS }) as f64;
+        let elapsed_ms = counted_ms as f64;
         self.last_ms = Some(now_ms);
         if elapsed_ms < 1.0 {
             // The same moment as the last call.
@@ -283,6 +290,15 @@ impl Traffic {
                 day.seen.iter_mut().chain(&mut day.exposure_ms).for_each(|v| *v *= keep);
             }
         }
+    }
+
+    /// The longest time without opportunities that counts in full.
+    fn usual_pause_max_ms(&self) -> u64 {
+        let Some(level) = self.level.value() else { return BEFORE_FIRST_MAX_MS };
+        let short_ms = USUAL_PAUSE_SHARE_OF_WINDOW * self.window_ms;
+        let by_chance_ms = USUAL_PAUSE_SPACINGS / level;
+        let nightly_ms = USUAL_PAUSE_GROWTH * self.rhythm.longest_night_ms();
+        (short_ms.max(by_chance_ms).max(nightly_ms) as u64).min(HOURS as u64 * HOUR_MS)
     }
 
     /// Leaves out the time up to this moment, in which the campaign may have counted nothing. The pauses between batches
@@ -500,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_counts_alike_whether_or_not_the_actor_was_running() {
+    fn only_a_part_of_an_outage_counts_whether_or_not_the_actor_was_running() {
         let mut traffic = Traffic::new(Arc::new(Shape::flat()), DAY_MS, None);
         for second in 0..7200 {
             traffic.observe(MONDAY_MS + second * 1000, 10);
@@ -514,8 +530,21 @@ mod tests {
             traffic.observe(MONDAY_MS + 4 * HOUR_MS, 10);
             hourly(&traffic) / before
         });
-        assert!(running < 0.5 && (running - restored).abs() < 0.01, "{running} {restored}");
+        assert!((0.8..0.9).contains(&running) && (running - restored).abs() < 0.01, "{running} {restored}");
         assert!((resumed - 1.0).abs() < 0.02, "a campaign that was paused has seen no pause of the traffic: {resumed}");
+    }
+
+    #[test]
+    fn nights_without_requests_and_the_pauses_of_sparse_traffic_count_in_full() {
+        for (case, every_minutes, hours_a_day, count) in [("nights", 1, 14, 10), ("sparse", 360, 24, 1)] {
+            let mut traffic = Traffic::new(Arc::new(Shape::flat()), 7 * DAY_MS, None);
+            for minute in (0..6 * 24 * 60).step_by(every_minutes).filter(|minute| minute / 60 % 24 < hours_a_day) {
+                traffic.observe(MONDAY_MS + minute * 60_000, count);
+            }
+            let expected = traffic.expected(MONDAY_MS + 6 * DAY_MS, MONDAY_MS + 7 * DAY_MS).unwrap();
+            let ratio = expected / (hours_a_day * 60 * count) as f64 * every_minutes as f64;
+            assert!((0.85..1.15).contains(&ratio), "{case}: {ratio}");
+        }
     }
 
     #[test]

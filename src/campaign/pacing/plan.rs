@@ -29,6 +29,10 @@ const LAST_PLAYS: f64 = 1.3;
 const WINDOW: f64 = 0.003;
 /// A campaign that is behind spends at most this many times as fast as the rest of its flight requires.
 const HASTE_MAX: f64 = 3.0;
+/// It hurries only for the plays that it may lack by chance, which are this share of its budget or this many. It spreads any
+/// further ones over the rest of its flight, because they would need much poorer opportunities.
+const CHANCE_LAG: f64 = 0.04;
+const CHANCE_LAG_PLAYS: f64 = 2.0;
 /// A campaign that is ahead spends at least this share of that rate, so that its threshold stays meaningful.
 const HASTE_MIN: f64 = 0.25;
 
@@ -343,6 +347,7 @@ impl Course {
     /// that is left.
     fn haste(&self) -> f64 {
         let Self { plays, due, done } = *self;
+        let due = due.min(done + CHANCE_LAG_PLAYS.max(CHANCE_LAG * plays));
         let window = (WINDOW * plays * plays).max(1.0);
         if window >= plays - due || done >= plays {
             return 1.0;

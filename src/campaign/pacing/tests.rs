@@ -318,6 +318,18 @@ fn a_small_budget_that_is_behind_catches_up_soon_but_not_at_once() {
 }
 
 #[test]
+fn a_small_budget_spreads_a_large_backlog_over_the_rest_of_its_flight() {
+    let mut pacer = Pacer::new(Settings { goal: Goal::Money(50_000), ..settings() }, Arc::new(Shape::flat()));
+    for second in [0, 1] {
+        pacer.step(&idle(12 * 3_600 + second, 10));
+    }
+    let now_ms = START_MS + 12 * HOUR_MS;
+    let even_micros = 50_000.0 / pacer.traffic.expected(now_ms, now_ms + 12 * HOUR_MS).unwrap();
+    let haste = pacer.rho_micros(now_ms).unwrap() / even_micros;
+    assert!((1.0..1.3).contains(&haste), "{haste}");
+}
+
+#[test]
 fn tracks_that_are_held_back_get_a_twentieth_of_the_planned_placements() {
     let mut pacer = pacer();
     // The plan has one play a second, and one of a hundred candidates is a probe.

@@ -8,6 +8,7 @@
 //! opportunities, so a batch of the usual size spends what is due until the next one.
 
 use crate::{
+    day::DAY_MS,
     proto::{TrafficCycle, TrafficRhythm},
     traffic::HOUR_MS,
 };
@@ -28,8 +29,17 @@ const EMPTY_PAUSE_SHARE: f32 = 0.01;
 const EMPTY_PAUSE_RATIO: f64 = 0.85;
 /// Traffic that has lasted longer than this before a single pause was no batch.
 const FIRST_BATCH_MAX_MS: f64 = 12.0 * HOUR_MS as f64;
-/// Traffic beyond this multiple of the largest batch is of another kind, such as a launch after some trial requests.
+/// A single cycle shows a rhythm only if it is this short, or if it lasts about one, two or seven days. Any other one must
+/// repeat, because it is more often an outage or the wait for a launch.
+const SHORT_CYCLE_MAX_MS: f64 = 12.5 * HOUR_MS as f64;
+const CALENDAR_PERIODS_MS: [f64; 3] = [DAY_MS as f64, 2.0 * DAY_MS as f64, 7.0 * DAY_MS as f64];
+const CALENDAR_TOLERANCE: f64 = 0.15;
+/// Traffic beyond this multiple of the largest batch is of another kind, such as a launch after some trial requests. The
+/// first limit applies while only one batch is known.
+const FIRST_GROWTH_MAX: f64 = 1.5;
 const GROWTH_MAX: f64 = 4.0;
+/// The longest pause that may be a night.
+const NIGHT_MAX_MS: f64 = 16.0 * HOUR_MS as f64;
 
 /// The latest cycles, and the search for the end of the current one.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -124,12 +134,21 @@ impl Rhythm {
         let batches_ms = sum(|cycle| cycle.batch_ms);
         let pauses_ms = sum(|cycle| cycle.pause_ms);
         let overtime_ms = (self.0.length_ms - self.0.lull_ms - batches_ms / number).max(0.0);
-        let ratio = pauses_ms / (batches_ms + overtime_ms);
+        let busy_ms = batches_ms + overtime_ms;
         let is_batched = match cycles.iter().filter(|cycle| is_batch(cycle)).count() {
-            1 => self.0.cycles.len() == 1 && ratio >= PAUSE_RATIO && batches_ms <= FIRST_BATCH_MAX_MS,
-            several => 2 * several >= cycles.len() && ratio >= EMPTY_PAUSE_RATIO,
+            1 => {
+                self.0.cycles.len() == 1
+                    && may_be_first_batch(&cycles[0])
+                    && pauses_ms >= PAUSE_RATIO * busy_ms
+                    && self.0.count <= FIRST_GROWTH_MAX * most(|cycle| cycle.count)
+            }
+            several => {
+                2 * several >= cycles.len()
+                    && repeated_pauses_ms(cycles) >= EMPTY_PAUSE_RATIO * busy_ms
+                    && self.0.count <= GROWTH_MAX * most(|cycle| cycle.count)
+            }
         };
-        (is_batched && self.0.count <= GROWTH_MAX * most(|cycle| cycle.count)).then(|| Batches {
+        is_batched.then(|| Batches {
             period_ms: (batches_ms + pauses_ms) / number,
             longest_ms: most(|cycle| cycle.batch_ms + cycle.pause_ms),
             batch_ms: batches_ms / number,
@@ -139,6 +158,12 @@ impl Rhythm {
             current_ms: self.0.length_ms,
             past_ms: batches_ms + pauses_ms,
         })
+    }
+
+    /// The longest pause of the latest cycles that may have been a night, or 0.
+    pub(super) fn longest_night_ms(&self) -> f64 {
+        let pauses_ms = self.0.cycles.iter().map(|cycle| f64::from(cycle.pause_ms));
+        pauses_ms.filter(|pause_ms| *pause_ms <= NIGHT_MAX_MS).fold(0.0, f64::max)
     }
 
     /// The state to store.
@@ -162,6 +187,25 @@ impl Rhythm {
 fn is_batch(cycle: &TrafficCycle) -> bool {
     let is_empty = cycle.pause_count <= EMPTY_PAUSE_SHARE * cycle.count;
     f64::from(cycle.pause_ms / cycle.batch_ms) >= if is_empty { EMPTY_PAUSE_RATIO } else { PAUSE_RATIO }
+}
+
+fn may_be_first_batch(cycle: &TrafficCycle) -> bool {
+    let length_ms = f64::from(cycle.batch_ms + cycle.pause_ms);
+    let is_near = |period_ms: &f64| (length_ms / period_ms - 1.0).abs() <= CALENDAR_TOLERANCE;
+    let is_usual_period = length_ms <= SHORT_CYCLE_MAX_MS || CALENDAR_PERIODS_MS.iter().any(is_near);
+    is_usual_period && f64::from(cycle.batch_ms) <= FIRST_BATCH_MAX_MS
+}
+
+/// The sum of the pauses. None counts for more than the second longest pause of a batch, so that one outage cannot turn
+/// the lulls of a quiet night into a rhythm.
+fn repeated_pauses_ms(cycles: &[TrafficCycle]) -> f64 {
+    let mut longest_ms = 0.0f32;
+    let mut second_ms = 0.0f32;
+    for cycle in cycles.iter().filter(|cycle| is_batch(cycle)) {
+        second_ms = second_ms.max(cycle.pause_ms.min(longest_ms));
+        longest_ms = longest_ms.max(cycle.pause_ms);
+    }
+    cycles.iter().map(|cycle| f64::from(cycle.pause_ms.min(second_ms))).sum()
 }
 
 #[cfg(test)]
@@ -203,10 +247,14 @@ mod tests {
     #[test]
     fn nights_outages_launches_and_sparse_traffic_are_no_batches() {
         let mut rng = StdRng::seed_from_u64(1);
+        let is_weekend_or_lull = |minute| (DAY..3 * DAY).contains(&minute) || (73 * 60..75 * 60).contains(&minute);
         for (case, found) in [
             ("nights", play(9 * DAY, |minute| if minute % DAY < 8 * 60 { 1 } else { 50 })),
             ("an outage", play(9 * DAY, |minute| if (DAY..4 * DAY).contains(&minute) { 0 } else { 50 })),
             ("a launch", play(9 * DAY, |minute| if minute < 3 * DAY { u32::from(minute < 10) } else { 50 })),
+            ("a trial", play(9 * DAY, |minute| if (120..3 * DAY).contains(&minute) { 0 } else { 50 })),
+            ("an early outage", play(9 * DAY, |minute| if (120..14 * 60).contains(&minute) { 0 } else { 50 })),
+            ("a lull after a weekend", play(9 * DAY, |minute| if is_weekend_or_lull(minute) { 0 } else { 50 })),
             ("sparse", play(90 * DAY, |_| rng.random_bool(0.005).into())),
         ] {
             assert_eq!(found.into_iter().flatten().next(), None, "{case}");
