@@ -101,6 +101,8 @@ reasons! {
     NoTraffic: "no matching candidates in the last minute",
     /// Only previews matched them.
     OnlyPreviews: "its tracks are scored only in previews, which cannot be billed; the caller should request offers",
+    /// The placements are on plan only if reports come that may never come.
+    AwaitsMissingReports: "it is behind its plan, and is keeping money for plays whose reports are missing",
 }
 
 impl LostReason {

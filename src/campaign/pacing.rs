@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use super::{
     book::{self, Book, CampaignState},
-    explain::{Diagnosis, Funnel, Hindrances, Money, NO_TRAFFIC_MS},
+    explain::{Diagnosis, Funnel, Hindrances, Money, NO_TRAFFIC_MS, projection::Unreported},
     opt_in::Uptake,
     protection::Protection,
     proto::{Campaign, Control, Counters, Spec},
@@ -633,6 +633,8 @@ impl Pacer {
         let LastStep { now_ms, settled_micros, holds, .. } = self.last;
         let Settings { goal, start_ms, plan_from_ms, .. } = self.settings;
         let budget_micros = goal.amount();
+        let Silence { assumed_micros, assumed_share, .. } = *self.silence.latest();
+        let unreported_micros = assumed_micros.min(holds.late_micros).saturating_add(holds.missing_micros);
         let money = Money {
             budget: self.plays(budget_micros as f64).floor(),
             planned: self.plays(self.planned_micros(now_ms) as f64),
@@ -640,6 +642,7 @@ impl Pacer {
             pending: self.plays(holds.pending_micros()),
             expected: self.plays(self.expected_micros()),
             missing: self.plays(holds.missing_micros as f64),
+            unreported: Unreported { plays: self.plays(unreported_micros as f64) as f32, share: assumed_share },
             billable_share: self.share.mean(),
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
         };

@@ -3,7 +3,7 @@
 //! Pacing makes up for losses by lowering its threshold. A loss therefore blocks only if the candidates that remain
 //! cannot pay for the plan any more.
 
-use super::{Funnel, LostReason, pace::ON_PLAN_SHARE};
+use super::{Funnel, LostReason, pace::ON_PLAN_SHARE, projection::Unreported};
 use crate::{limits::USUAL_TRACK_MS, proto::Counters};
 
 /// If too few candidates remain, every stage that loses this share blocks.
@@ -56,6 +56,7 @@ pub(crate) struct Money {
     pub(crate) expected: f64,
     /// The plays that pacing assumes while their reports are missing, and which can no longer bill.
     pub(crate) missing: f64,
+    pub(crate) unreported: Unreported,
     pub(crate) billable_share: f64,
     /// The time since the flight began or the campaign was last changed.
     pub(crate) running_ms: u64,
@@ -78,6 +79,8 @@ pub struct Diagnosis {
     pub explanation: Option<LostReason>,
     /// The billed plays, and the placements that wait for their outcomes and are expected to bill.
     pub delivered_plays: f64,
+    /// The plays that pacing assumes although their reports may never come.
+    pub unreported: Unreported,
     /// One bit for each reason that blocks.
     blocking: u32,
 }
@@ -102,6 +105,7 @@ impl Diagnosis {
             diagnosis.block(LostReason::NothingFree);
         }
         diagnosis.delivered_plays += money.expected;
+        diagnosis.unreported = money.unreported;
         diagnosis.explanation = diagnosis.explain(money);
         diagnosis
     }
@@ -162,13 +166,17 @@ impl Diagnosis {
     fn explain(&self, money: &Money) -> Option<LostReason> {
         let due = ON_PLAN_SHARE * money.planned;
         let delivered = money.billed + money.expected;
+        let unreported = f64::from(money.unreported.plays);
+        let is_doubtful = unreported >= 1.0 && delivered - unreported < due;
         match self.first() {
             // The owner must hear of these even before the campaign falls behind.
             first @ Some(LostReason::NoTraffic | LostReason::OnlyPreviews | LostReason::HeldBack) => first,
             first @ Some(_) if delivered < due => first,
             _ if money.is_behind() => Some(LostReason::CatchingUp),
             _ if money.billed >= due || money.planned - money.billed < 2.0 => None,
-            first => first.or(Some(LostReason::AwaitsOutcomes)),
+            first @ Some(_) => first,
+            None if is_doubtful => Some(LostReason::AwaitsMissingReports),
+            None => Some(LostReason::AwaitsOutcomes),
         }
     }
 
@@ -231,6 +239,7 @@ mod tests {
         pending: 0.0,
         expected: 0.0,
         missing: 0.0,
+        unreported: Unreported { plays: 0.0, share: 0.0 },
         billable_share: 0.8,
         running_ms: 3_600_000,
     };
@@ -259,6 +268,14 @@ mod tests {
     fn a_campaign_whose_reports_have_stopped_is_not_said_to_catch_up() {
         for (missing, expected) in [(0.0, CatchingUp), (4_000.0, NotReported)] {
             assert_eq!(diagnose(funnel(1_000, 250, 13, &[]), Money { missing, ..BEHIND }).explanation, Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_campaign_is_not_said_to_be_on_plan_if_that_rests_on_missing_reports() {
+        for (plays, expected) in [(0.0, AwaitsOutcomes), (200.0, AwaitsOutcomes), (300.0, AwaitsMissingReports)] {
+            let money = Money { expected: 4_000.0, unreported: Unreported { plays, share: 0.5 }, ..BEHIND };
+            assert_eq!(diagnose(funnel(1_000, 250, 13, &[]), money).explanation, Some(expected));
         }
     }
 

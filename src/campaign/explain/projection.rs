@@ -4,6 +4,9 @@
 //! enough, and it is projected to deliver everything. A campaign that lags takes all it can get, so its rate is what the
 //! traffic offers. That rate replaces the forecast as the plays accumulate.
 //!
+//! Pacing keeps money for plays whose reports are missing. The low end of a projection never counts on those reports.
+//! Its expected value does not either, once too little time is left to replace the plays.
+//!
 //! Amounts are plays. Lengths of time are weighted by the usual traffic of each hour of the week.
 
 use std::ops::Range;
@@ -38,6 +41,20 @@ const PACE_RECOVERABLE: f64 = 0.8;
 const EARLIER_WEIGHT: f64 = 0.5;
 /// The delivery before an edit or a clear change of the traffic counts like this many plays.
 const OUTDATED_PLAYS: f64 = 3.0;
+/// Pacing needs about this long to accept that reports will not come, and to replace their plays.
+const RECOVERY_MS: f64 = 2.5 * DAY_MS as f64;
+/// The low end of a projection allows for this multiple of the share of reports that is missing now.
+const MISSING_SHARE_MARGIN: f64 = 1.5;
+
+/// The plays that pacing keeps money for, although their reports may never come. Counts cannot tell whether such reports
+/// are delayed or listeners have played fewer placements.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Unreported {
+    /// Their number.
+    pub plays: f32,
+    /// Their share of the plays that the latest placements were expected to bring.
+    pub share: f32,
+}
 
 /// What a scheduled or running campaign has delivered and still has to deliver.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -48,6 +65,8 @@ pub struct Delivery {
     pub billed: f64,
     /// The placements that wait for their outcomes and are expected to bill.
     pub awaited: f64,
+    /// The plays whose reports may never come.
+    pub unreported: Unreported,
     /// The plays that the plan wants by now.
     pub planned: f64,
     /// The plays of the observed time. See [`Observed::weighted`].
@@ -107,7 +126,23 @@ impl Delivery {
             false => self.further_plays(left, forecast)?,
         };
         let most = Interval::exactly(self.most.max(self.billed));
-        Some((more.with(most, |more, most| (done + more).min(most)), basis))
+        let mut at_end = more.with(most, |more, most| (done + more).min(most));
+        let missing_share = f64::from(self.unreported.share);
+        at_end.low = self.without_unreported(at_end.low, (MISSING_SHARE_MARGIN * missing_share).min(1.0));
+        if self.left_ms <= RECOVERY_MS {
+            at_end.expected = self.without_unreported(at_end.expected, missing_share);
+        }
+        Some((at_end, basis))
+    }
+
+    /// What remains of the plays `at_end` if the missing reports never come, and this share of the next ones is missing too.
+    fn without_unreported(&self, at_end: f64, missing_share: f64) -> f64 {
+        let unreported = f64::from(self.unreported.plays);
+        // Without a late window, those plays are not awaited, but pacing still does not spend their money.
+        let reachable = (at_end - unreported.min(self.awaited)).min(self.most - unreported);
+        let further = (reachable - self.billed).max(0.0);
+        let before_recovery = (RECOVERY_MS / self.left_ms).min(1.0);
+        self.billed + further * (1.0 - missing_share * before_recovery)
     }
 
     /// The plays beyond the billed ones that an edited campaign can get. The forecast offers it `before` without the edit,
@@ -266,6 +301,26 @@ mod tests {
     }
 
     #[test]
+    fn missing_reports_lower_the_low_end_and_near_the_end_of_the_flight_the_expected_plays_too() {
+        for (case, flight_share, awaited, share, expected) in [
+            ("reports have resumed", 0.95, 50.0, 0.0, [950, 950, 1_000]),
+            ("two of five are missing", 0.95, 50.0, 0.4, [920, 930, 1_000]),
+            ("all are missing", 0.95, 50.0, 1.0, [900, 900, 1_000]),
+            ("without a late window", 0.95, 0.0, 0.4, [920, 930, 1_000]),
+            ("two weeks are left", 0.5, 50.0, 0.4, [896, 1_000, 1_000]),
+        ] {
+            let delivery = Delivery {
+                awaited,
+                unreported: Unreported { plays: 50.0, share },
+                is_limited: false,
+                ..at(flight_share, 1_000.0 * flight_share - 50.0)
+            };
+            let (plays, _) = delivery.project(offers(9_000.0)).unwrap();
+            assert_eq!([plays.low, plays.expected, plays.high].map(|plays| plays.round() as u64), expected, "{case}");
+        }
+    }
+
+    #[test]
     fn an_edit_scales_the_projection_by_the_change_of_the_forecast() {
         for (delivery, offered) in [(at(0.5, 150.0), 300.0), (at(0.25, 245.0), 300.0), (at(0.001, 0.0), 600.0)] {
             let (projected, _) = delivery.project(offers(offered)).unwrap();
@@ -321,8 +376,10 @@ mod tests {
         fn a_projection_lies_between_the_billed_plays_and_the_budget(
             (share, billed, awaited, is_limited) in (0.0..=1.0f64, 0.0..=1_000.0f64, 0.0..300.0f64, any::<bool>()),
             offered in prop::option::of(0.0..1e6f64),
+            (plays, missing_share) in (0.0..300.0f32, 0.0..=1.0f32),
         ) {
-            let delivery = Delivery { awaited, is_limited, ..at(share, billed) };
+            let unreported = Unreported { plays, share: missing_share };
+            let delivery = Delivery { awaited, unreported, is_limited, ..at(share, billed) };
             if let Some((Interval { low, expected, high }, _)) = delivery.project(offered.and_then(offers)) {
                 prop_assert!([billed, low, expected, high, 1_000.0].is_sorted(), "{low} {expected} {high}");
             }

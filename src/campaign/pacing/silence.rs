@@ -62,6 +62,10 @@ pub struct Silence {
     pub missing_micros: u64,
     /// The part of it that belongs to the current day.
     pub missing_today_micros: u64,
+    /// The part of `late_micros` that is only assumed, because the shard has not seen reports come so late.
+    pub assumed_micros: u64,
+    /// The highest share of a gap's expected plays that is only assumed, among the gaps beyond the watermark.
+    pub assumed_share: f32,
     /// The chance that a token bills which has just become silent.
     pub late_chance: f64,
     /// The billable share, if the pacer must not learn it from the latest outcomes.
@@ -92,6 +96,11 @@ impl SilenceWatch {
     /// The tokens to store.
     pub(super) fn past(&self) -> &PastTokens {
         &self.past
+    }
+
+    /// The estimate of the latest reading.
+    pub(super) fn latest(&self) -> &Silence {
+        &self.read
     }
 
     /// The estimate for a campaign of this book. `day` is the current one, if the campaign has days of its own.
@@ -245,6 +254,7 @@ impl Reading<'_> {
         let share = self.share_outside_gaps();
         let mut late_micros = 0.0;
         let mut late_today_micros = 0.0;
+        let mut learned_micros = 0.0;
         for tokens in self.billable.iter().filter(|tokens| tokens.silent > 0) {
             let chance = match self.watermark.gap_at(tokens.issued_ms) {
                 Some(gap) if self.awaits_backlog(gap, tokens.issued_ms) => self.chance_in(gap, share),
@@ -253,6 +263,7 @@ impl Reading<'_> {
             };
             let micros = f64::from(tokens.silent) * tokens.price_micros as f64 * chance;
             late_micros += micros;
+            learned_micros += self.learned_plays(tokens) * tokens.price_micros as f64;
             if Some(tokens.day) == day {
                 late_today_micros += micros;
             }
@@ -263,6 +274,7 @@ impl Reading<'_> {
         let closed = counters.billed + counters.released + counters.expired;
         let has_window = spec.late_window_ms > 0;
         let is_often_silent = has_window && ever_expired(counters) as f64 >= OFTEN_SILENT * closed as f64;
+        let open_gaps = self.watermark.gaps.iter().filter(|gap| !self.watermark.has_passed(gap));
         let late_chance = match self.watermark.gaps.last().filter(|_| self.watermark.is_stalled()) {
             _ if !has_window => 0.0,
             Some(gap) => self.chance_in(gap, share),
@@ -273,6 +285,8 @@ impl Reading<'_> {
             late_today_micros: late_today_micros as u64,
             missing_micros: (missing * spec.price_micros as f64) as u64,
             missing_today_micros: (missing_today * spec.price_micros as f64) as u64,
+            assumed_micros: (late_micros - learned_micros).max(0.0) as u64,
+            assumed_share: open_gaps.map(|gap| self.assumed_share(gap, share)).fold(0.0, f64::max) as f32,
             late_chance,
             share: (self.watermark.is_stalled() || is_often_silent).then_some(share),
             due_ms: None,
@@ -312,6 +326,24 @@ impl Reading<'_> {
     /// The chance that a silent token of a gap was played. It does not depend on which reports have come first.
     fn chance_in(&self, gap: &Cohort, known: KnownShare) -> f64 {
         ((gap.tokens as f64 * known.share - self.plays(gap.billed)) / gap.silent as f64).clamp(0.0, 1.0)
+    }
+
+    /// The late plays of these tokens, by what the shard has seen. Its usual delays do not explain a lasting gap that was
+    /// reported in part.
+    fn learned_plays(&self, tokens: &ClosedTokens) -> f64 {
+        let gap = self.watermark.gap_at(tokens.issued_ms);
+        if gap.is_some_and(|gap| gap.is_lasting() && self.watermark.is_partial(gap)) {
+            return 0.0;
+        }
+        f64::from(tokens.silent) * self.chances.learned(tokens.issued_ms)
+    }
+
+    /// The share of a gap's expected plays that is neither reported nor likely to be, by what the shard has seen.
+    fn assumed_share(&self, gap: &Cohort, known: KnownShare) -> f64 {
+        let within = self.billable.iter().filter(|tokens| (gap.from_ms..=gap.until_ms).contains(&tokens.issued_ms));
+        let learned: f64 = within.map(|tokens| self.learned_plays(tokens)).sum();
+        let assumed = gap.silent as f64 * self.chance_in(gap, known) - learned;
+        (assumed / (gap.tokens as f64 * known.share).max(1.0)).clamp(0.0, 1.0)
     }
 
     fn awaits_backlog(&self, gap: &Cohort, issued_ms: u64) -> bool {

@@ -7,17 +7,13 @@ use super::{
 };
 use crate::{
     book::{Book, CampaignState},
-    day::HOUR_MS,
     proto::Cohort,
 };
 
 /// The fewest silent tokens of a stall. A campaign that has never had reports needs twice as many.
 const SILENT_MIN: u64 = 10;
-/// Reports have stopped below this part of their usual share.
-const STOPPED_BELOW: f64 = 0.1;
-/// Some have stopped below this part, if that has lasted longer than any daily rhythm.
+/// A lasting loss of some reports is worth an alarm below this part of their usual share.
 const REDUCED_BELOW: f64 = 0.7;
-const REDUCED_MS: u64 = 30 * HOUR_MS;
 /// A campaign's reports are punctual if it has billed this many plays in time, and as many for each late one.
 const PUNCTUAL_PLAYS: u64 = 10;
 
@@ -74,9 +70,8 @@ fn is_overdue(gap: &Cohort, watermark: &Watermark, campaign: &CampaignState, now
     }
     let in_time = counters.billed.saturating_sub(counters.billed_late);
     let is_punctual = spec.late_window_ms == 0 || in_time >= PUNCTUAL_PLAYS * counters.billed_late.max(1);
-    if gap.reported_share() > STOPPED_BELOW * watermark.usual {
-        let has_lasted = gap.until_ms - gap.from_ms >= REDUCED_MS;
-        return is_punctual && has_lasted && gap.reported_share() < REDUCED_BELOW * watermark.usual;
+    if watermark.is_partial(gap) {
+        return is_punctual && gap.is_lasting() && gap.reported_share() < REDUCED_BELOW * watermark.usual;
     }
     // The watermark moves only a hold time after the reports have resumed.
     let mut later =

@@ -8,7 +8,7 @@
 //! A cohort weighs as much as its recent reports. A gap without reports therefore never becomes usual, and one with a few
 //! stragglers does so only after many days. If a third of the reports stop for good, it takes about two and a half days.
 
-use crate::proto::Cohort;
+use crate::{day::HOUR_MS, proto::Cohort};
 
 /// The logarithm of the likelihood ratio from which two cohorts clearly differ. If 95 % of the tokens are usually
 /// reported, four silent ones in a row reach it.
@@ -17,6 +17,10 @@ const EVIDENCE_MIN: f64 = 7.0;
 const BETTER_PART: f64 = 0.25;
 /// A gap has less than this part of the usual share.
 const GAP_BELOW: f64 = 0.85;
+/// Reports have stopped altogether below this part of the usual share.
+const STOPPED_BELOW: f64 = 0.1;
+/// A gap of this length has lasted longer than any daily rhythm.
+const LASTING_MS: u64 = 30 * HOUR_MS;
 /// In a new campaign, a cohort of this many tokens is also a gap if no more than this share of it was reported.
 const FIRST_TOKENS_MIN: u64 = 10;
 const FIRST_SHARE_MIN: f64 = 0.05;
@@ -40,6 +44,10 @@ impl Cohort {
 
     pub(super) fn reported_share(&self) -> f64 {
         1.0 - self.silent as f64 / self.tokens as f64
+    }
+
+    pub(super) fn is_lasting(&self) -> bool {
+        self.until_ms - self.from_ms >= LASTING_MS
     }
 
     /// The logarithm of the likelihood of its reports, if each token had the same chance of one.
@@ -119,6 +127,11 @@ impl Watermark {
     /// Whether later tokens than those of this gap were reported in their usual numbers.
     pub(super) fn has_passed(&self, gap: &Cohort) -> bool {
         self.at_ms > gap.until_ms
+    }
+
+    /// Whether more than a few stragglers of this gap were reported.
+    pub(super) fn is_partial(&self, gap: &Cohort) -> bool {
+        gap.reported_share() > STOPPED_BELOW * self.usual
     }
 
     /// Whether the reports of the latest tokens are missing.

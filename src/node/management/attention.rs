@@ -154,7 +154,7 @@ impl Campaigns {
             return Some(Trouble::Quarantined);
         }
         let flag = self.flags.0.read().get(&id(shard, campaign)).copied();
-        let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
+        let Progress { billed, awaited, planned, before, .. } = Progress::of(campaign, shard, now_ms);
         let delivered = billed + awaited - before;
         let was_behind = matches!(flag, Some(Trouble::Behind(_)));
         if is_short(delivered, planned - before, was_behind)

@@ -37,7 +37,7 @@ pub(super) fn describe(reason: LostReason) -> (Condition, &'static str) {
         NoSlot => (Condition::Slots, "competition from campaigns with higher scores"),
         PromotedShare | SlateFull => (Condition::PromotedShare, "the service's limit on the share of promoted tracks"),
         NotClaimed => (Condition::OffersClaimed, "that the service's recommendations seldom choose its tracks"),
-        NotReported => (Condition::OutcomesReported, "plays that the service has not reported"),
+        NotReported | AwaitsMissingReports => (Condition::OutcomesReported, "plays that the service has not reported"),
         ReportedLate => (Condition::OutcomesInTime, "plays that the service has reported too late"),
         NotBilled => (Condition::PlacementsBill, "that too few of its placements become billable plays"),
         NothingFree => (Condition::MoneyFree, "money that is reserved for placements without a reported outcome"),

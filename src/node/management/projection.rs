@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use andante_actor::{cell::HolderState, shard::Shard};
 use andante_api::v1;
-use andante_base::{calendar, work::checkpoint};
+use andante_base::{calendar, words, work::checkpoint};
 use andante_campaign::{
     book::CampaignState,
     explain::{
         NO_TRAFFIC_MS,
-        projection::{Basis, Delivery, Observed},
+        projection::{Basis, Delivery, Observed, Unreported},
     },
     forecast::Interval,
     history::Dimension,
@@ -26,6 +26,8 @@ use crate::reports::{daily_cap::LowCap, explanation::why_blocked};
 /// A change of these settings alone leaves the earlier delivery a good guide.
 const HARMLESS_FIELDS: [&str; 5] = ["display_name", "labels", "owner", "time_zone", "expected_billable_share"];
 const GOAL_FIELDS: [&str; 2] = ["budget_micros", "goal_plays"];
+/// A projection mentions missing reports from this share of the campaign's plays on.
+const UNREPORTED_SHARE_MIN: f64 = 0.01;
 
 /// A campaign's progress in plays, at its present price.
 #[derive(Debug, Clone, Copy)]
@@ -33,6 +35,7 @@ pub(super) struct Progress {
     pub(super) billed: f64,
     /// The placements that are expected to bill, in time or late. Only the leader knows them.
     pub(super) awaited: f64,
+    pub(super) unreported: Unreported,
     pub(super) planned: f64,
     /// The plays that were billed when the plan began.
     pub(super) before: f64,
@@ -52,9 +55,10 @@ impl Progress {
                 .map(|micros| plays(campaign, micros));
         let status = shard.cell(campaign.key).map(|cell| cell.status());
         // A status from before a change of the price counts in another unit.
-        let status = status.filter(|status| status.at_ms >= campaign.updated_ms);
-        let awaited = status.map_or(0.0, |status| (status.diagnosis.delivered_plays - billed).clamp(0.0, may_bill));
-        Self { billed, awaited, planned, before }
+        let diagnosis = status.filter(|status| status.at_ms >= campaign.updated_ms).map(|status| status.diagnosis);
+        let awaited = diagnosis.map_or(0.0, |diagnosis| (diagnosis.delivered_plays - billed).clamp(0.0, may_bill));
+        let unreported = diagnosis.map(|diagnosis| diagnosis.unreported).unwrap_or_default();
+        Self { billed, awaited, unreported, planned, before }
     }
 }
 
@@ -92,7 +96,7 @@ impl Campaigns {
     pub(super) fn delivery(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Delivery {
         let spec = &campaign.spec;
         let week = shard.week(&campaign.spec.markets);
-        let Progress { billed, awaited, planned, before } = Progress::of(campaign, shard, now_ms);
+        let Progress { billed, awaited, unreported, planned, before } = Progress::of(campaign, shard, now_ms);
         let begun_ms = spec.start_ms.max(campaign.created_ms);
         let mut from_ms = Settings::from(campaign).plan_starts_ms().max(campaign.created_ms);
         let history = (begun_ms < now_ms).then(|| shard.book().history_of(&spec.name, campaign.incarnation)).flatten();
@@ -125,6 +129,7 @@ impl Campaigns {
             most: most_plays(campaign, shard, now_ms),
             billed,
             awaited,
+            unreported,
             planned,
             recent,
             recent_ms,
@@ -191,7 +196,11 @@ pub(super) fn add_projection(
         Some(Basis::Forecast) => "This rests mainly on the forecast for its tracks.",
         Some(Basis::Delivery) => "This rests mainly on what it has delivered so far.",
     };
-    let mut projection = v1::Projection { basis: basis.to_owned(), ..Default::default() };
+    let basis = match projected.and(awaited_reports(&delivery)) {
+        Some(awaited) => format!("{basis} {awaited}"),
+        None => basis.to_owned(),
+    };
+    let mut projection = v1::Projection { basis, ..Default::default() };
     if let Some((Interval { low, expected, high }, _)) = projected {
         checklist.projected_micros = in_micros(expected);
         (projection.known, projection.low_micros, projection.high_micros) = (true, in_micros(low), in_micros(high));
@@ -199,26 +208,45 @@ pub(super) fn add_projection(
     checklist.projection = Some(projection);
 }
 
-/// Converts between the two forms of a delivery, which have the same fields.
-macro_rules! convert {
-    ($name:ident, $from:ident, $to:ident) => {
-        pub(super) fn $name(delivery: $from) -> $to {
-            let $from {
-                most,
-                billed,
-                awaited,
-                planned,
-                recent,
-                recent_ms,
-                elapsed_ms,
-                left_ms,
-                is_limited,
-                is_stopped,
-            } = delivery;
-            $to { most, billed, awaited, planned, recent, recent_ms, elapsed_ms, left_ms, is_limited, is_stopped }
-        }
-    };
+/// A sentence about the missing reports, if they matter.
+fn awaited_reports(delivery: &Delivery) -> Option<String> {
+    let plays = f64::from(delivery.unreported.plays);
+    if plays < (UNREPORTED_SHARE_MIN * delivery.most).max(1.0) {
+        return None;
+    }
+    let plays = words::counted(plays.round() as u64, "play");
+    Some(format!("It is waiting for the reports of about {plays}, which may never come."))
 }
 
-convert!(to_wire, Delivery, RecentDelivery);
-convert!(from_wire, RecentDelivery, Delivery);
+pub(super) fn to_wire(delivery: Delivery) -> RecentDelivery {
+    RecentDelivery {
+        most: delivery.most,
+        billed: delivery.billed,
+        awaited: delivery.awaited,
+        unreported_plays: delivery.unreported.plays,
+        unreported_share: delivery.unreported.share,
+        planned: delivery.planned,
+        recent: delivery.recent,
+        recent_ms: delivery.recent_ms,
+        elapsed_ms: delivery.elapsed_ms,
+        left_ms: delivery.left_ms,
+        is_limited: delivery.is_limited,
+        is_stopped: delivery.is_stopped,
+    }
+}
+
+pub(super) fn from_wire(delivery: RecentDelivery) -> Delivery {
+    Delivery {
+        most: delivery.most,
+        billed: delivery.billed,
+        awaited: delivery.awaited,
+        unreported: Unreported { plays: delivery.unreported_plays, share: delivery.unreported_share },
+        planned: delivery.planned,
+        recent: delivery.recent,
+        recent_ms: delivery.recent_ms,
+        elapsed_ms: delivery.elapsed_ms,
+        left_ms: delivery.left_ms,
+        is_limited: delivery.is_limited,
+        is_stopped: delivery.is_stopped,
+    }
+}

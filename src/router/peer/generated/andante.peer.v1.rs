@@ -719,6 +719,12 @@ pub struct RecentDelivery {
     /// Whether the campaign cannot deliver at all now.
     #[prost(bool, tag = "10")]
     pub is_stopped: bool,
+    /// The plays whose reports may never come. A node before feature level 8 sends 0.
+    #[prost(float, tag = "11")]
+    pub unreported_plays: f32,
+    /// Their share of the plays that the latest placements were expected to bring.
+    #[prost(float, tag = "12")]
+    pub unreported_share: f32,
 }
 /// A campaign, as of one consistent read.
 #[derive(Clone, PartialEq, ::prost::Message)]
