@@ -1,7 +1,9 @@
 //! Pacing under shocks to requests and reports. The manual quotes the figures that these tests print.
 #![allow(clippy::print_stdout, reason = "the manual quotes the figures")]
 
-use andante_tools::market::{Batches, DAY_MS, Options, ReportOrder, Reports, Resilience, Shocks, Stall, run};
+use andante_tools::market::{
+    Batches, DAY_MS, FewerPlays, Options, ReportOrder, Reports, Resilience, Shocks, Stall, run,
+};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -133,8 +135,45 @@ fn a_nightly_batch_spends_the_daily_cap() {
 fn an_outage_is_not_taken_for_the_pause_of_a_batch() {
     let (delivered, found) =
         play("outage", &market(7, Shocks { outage_ms: Some(DAY_MS..2 * DAY_MS), ..Shocks::default() }));
-    // The campaigns catch up with a plan in which the lost day has its seventh.
-    assert!(delivered >= 0.97 && found.lead <= 0.15);
+    assert!(delivered >= 0.97 && found.lead <= 0.05);
+}
+
+#[test]
+fn a_campaign_spreads_what_it_missed_in_a_pause_over_the_rest_of_its_flight() {
+    for (case, from_hour, until_hour) in [("a weekend", 24, 72), ("an early outage", 2, 14), ("a late launch", 2, 74)] {
+        let shocks = Shocks { outage_ms: Some(from_hour * HOUR_MS..until_hour * HOUR_MS), ..Shocks::default() };
+        let options = Options { optimum_slates: 5_000, reports: Reports::Complete, ..market(7, shocks) };
+        let (delivered, found) = play(case, &options);
+        let cost_ratio = found.cost_ratio.unwrap();
+        println!("{case}: {cost_ratio:.2} times the listener cost of the optimum");
+        assert!(cost_ratio <= 1.25 && delivered >= 0.97);
+    }
+}
+
+#[test]
+fn the_final_spend_lies_in_the_projected_range_whether_or_not_missing_reports_come() {
+    let fewer = |day: u64| {
+        let fewer_plays = Some(FewerPlays { from_ms: day * DAY_MS, share: 0.45 });
+        Shocks { fewer_plays, unplayed: 0.2, late_window_ms: WEEK_MS, ..Shocks::default() }
+    };
+    let stall = stalled(6, false, Some(0));
+    for (case, shocks) in [
+        ("fewer plays", fewer(5)),
+        ("fewer plays without a late window", Shocks { late_window_ms: 0, ..fewer(5) }),
+        ("fewer plays in daily logs", Shocks { has_daily_log: true, ..fewer(4) }),
+        ("a stall on the last day", Shocks { stall, late_window_ms: WEEK_MS, ..Shocks::default() }),
+    ] {
+        let (_, Resilience { projected: [low, high], delivered, .. }) = play(case, &market(7, shocks));
+        println!("{case}: projected {low:.3} to {high:.3}, delivered {delivered:.3}");
+        assert!((low..=high).contains(&delivered) && high - low <= 0.25);
+    }
+}
+
+#[test]
+fn a_projection_counts_on_daily_logs_that_keep_coming() {
+    let shocks = Shocks { has_daily_log: true, late_window_ms: WEEK_MS, ..Shocks::default() };
+    let (_, Resilience { projected: [low, _], .. }) = play("daily logs", &market(7, shocks));
+    assert!(low >= 0.95, "{low}");
 }
 
 #[test]
@@ -145,14 +184,19 @@ fn a_longer_late_window_does_not_spend_the_budget_again() {
     assert!(delivered >= 0.95 && found.unfunded_share <= 0.03);
 }
 
-/// The share of the campaigns of these drawn markets that are sound.
-fn sound_share(seeds: std::ops::Range<u64>) -> f64 {
+/// The share of the campaigns of these drawn markets that are sound, and the mean cost ratio of the markets whose steady
+/// traffic has a pause.
+fn judge_drawn(seeds: std::ops::Range<u64>) -> (f64, f64) {
     let mut sound = 0;
     let mut campaigns = 0;
+    let mut cost_ratios = Vec::new();
     for seed in seeds {
         let nodes = [1, 3][seed as usize % 2];
         let reports = [Reports::Complete, Reports::Mixed, Reports::NeverReleased][seed as usize % 3];
-        let report = run(&Options { seed, nodes, reports, ..market(7, Shocks::draw(seed, WEEK_MS)) }).unwrap();
+        // A drop in plays costs delivery, because pacing cannot tell it from missing reports. The test of projections has it.
+        let shocks = Shocks { fewer_plays: None, ..Shocks::draw(seed, WEEK_MS) };
+        let optimum_slates = if shocks.batches.is_none() && shocks.outage_ms.is_some() { 5_000 } else { 0 };
+        let report = run(&Options { seed, nodes, reports, optimum_slates, ..market(7, shocks) }).unwrap();
         assert_eq!(report.overspend_micros, 0);
         let found = report.resilience.unwrap();
         if found.sound_campaigns < report.allocation.campaigns.len() {
@@ -163,21 +207,26 @@ fn sound_share(seeds: std::ops::Range<u64>) -> f64 {
                 "seed {seed}: {sound_campaigns} sound, delivered {delivered:.2}, unfunded {unfunded_share:.2}; {shocks}"
             );
         }
+        cost_ratios.extend(found.cost_ratio);
         sound += found.sound_campaigns;
         campaigns += report.allocation.campaigns.len();
     }
     println!("{sound} of {campaigns} campaigns are sound");
-    sound as f64 / campaigns as f64
+    let cost_ratio = cost_ratios.iter().sum::<f64>() / cost_ratios.len() as f64;
+    println!("after a pause, the listener cost is {cost_ratio:.2} times the optimum's: {cost_ratios:.2?}");
+    (sound as f64 / campaigns as f64, cost_ratio)
 }
 
 #[test]
 fn most_campaigns_come_through_drawn_shocks() {
     // One hard market has a sixteenth of these campaigns, so only the test below can ask for 95 %.
-    assert!(sound_share(0..16) >= 0.9);
+    let (sound_share, cost_ratio) = judge_drawn(0..16);
+    assert!(sound_share >= 0.9 && cost_ratio <= 1.25);
 }
 
 #[test]
 #[ignore = "repeats the test above with more seeds"]
 fn most_campaigns_come_through_the_drawn_shocks_of_200_markets() {
-    assert!(sound_share(1_000..1_200) >= 0.95);
+    let (sound_share, cost_ratio) = judge_drawn(1_000..1_200);
+    assert!(sound_share >= 0.95 && cost_ratio <= 1.25);
 }

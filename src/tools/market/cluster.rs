@@ -29,7 +29,8 @@ use andante_base::{
 use andante_campaign::{
     book::{Book, CampaignState, Effect},
     controller::{Controller, GRANT_AHEAD_MS, StepTime, restore_pacer, schedule::Moment},
-    explain::Losses,
+    explain::{Losses, projection::Delivery},
+    forecast::Interval,
     proto::{CloseExpired, Command, Create, Holder, Outcome, Spec, Tick, Update, command},
     token::TRACK_MASK,
     traffic::Shape,
@@ -185,6 +186,31 @@ impl Cluster {
             billed_late: counters.billed_late,
             unfunded: counters.unfunded,
         }
+    }
+
+    /// The plays that a campaign is projected to have at its end, if the forecast offers it all that it needs.
+    pub(super) fn projection(&self, campaign: usize) -> Interval {
+        let CampaignState { spec, counters, .. } = self.state(campaign);
+        let diagnosis = self.cell(LEADER, campaign).status().diagnosis;
+        let most = (spec.budget_micros / spec.price_micros) as f64;
+        let billed = counters.billed as f64;
+        let awaited = (diagnosis.delivered_plays - billed).max(0.0);
+        let elapsed_ms = self.week.mass(spec.start_ms, self.now_ms);
+        let delivery = Delivery {
+            most,
+            billed,
+            awaited,
+            unreported: diagnosis.unreported,
+            recent: billed + awaited,
+            recent_ms: elapsed_ms,
+            elapsed_ms,
+            left_ms: self.week.mass(self.now_ms, spec.end_ms),
+            is_limited: diagnosis.first().is_some(),
+            ..Delivery::default()
+        };
+        let offered = Interval { low: most, expected: most, high: most };
+        let (plays, _) = delivery.project(Some(offered)).expect("there is a forecast");
+        plays
     }
 
     fn state(&self, campaign: usize) -> &CampaignState {

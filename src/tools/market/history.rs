@@ -40,7 +40,7 @@ pub(super) fn play(world: &World, cluster: &mut Cluster, campaign: usize) {
             cluster.advance(now_ms);
             cluster.claim(0, campaign, &query(now_ms)).ok()
         });
-        let fate = world.fate(number, Candidate { track: 0, relevance: 1.0, stream_chance: 1.0 });
+        let fate = world.usual_fate(number, Candidate { track: 0, relevance: 1.0, stream_chance: 1.0 });
         if let Some((token, fate)) = token.zip(fate) {
             let fate = usual.disturb(world.options.seed, placed_ms, 0, fate);
             let placed = Placed { listener: 0, campaign, token, track: 0, surface: 0, issued_ms };

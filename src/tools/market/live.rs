@@ -232,7 +232,9 @@ impl Live<'_> {
                     let balances = self.balances().await?;
                     self.state.lock().record.sample(at_ms, balances);
                 }
-                Milestone::LongerWindow | Milestone::Crash => unreachable!("a live market has no shocks"),
+                Milestone::LongerWindow | Milestone::Crash | Milestone::Projection => {
+                    unreachable!("a live market has no shocks")
+                }
                 Milestone::Edit => {
                     let edits: Vec<_> = self.world.edits().map(Ok).collect();
                     stream::iter(edits).try_for_each_concurrent(CALLS_MAX, |edit| self.edit(edit)).await?;

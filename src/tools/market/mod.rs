@@ -41,7 +41,7 @@ pub use offline::run;
 pub use recording::{RECORDING_BYTES_MAX, Recording, RequestTable, SHEET_CAMPAIGNS_MAX};
 pub use report::{Exchange, HourShare, Lost, OptIns, Progress, Report, SizeClass};
 pub use resilience::Resilience;
-pub use shocks::{Batches, ReportOrder, Shocks, Stall};
+pub use shocks::{Batches, FewerPlays, ReportOrder, Shocks, Stall};
 pub use situation::Situation;
 pub use survey::Popularity;
 pub use sweep::Sweep;

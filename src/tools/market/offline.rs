@@ -166,6 +166,10 @@ impl<'a> Market<'a> {
                 }
             }
             Milestone::Crash => self.cluster.crash_leader(),
+            Milestone::Projection => {
+                let campaigns = 0..self.world.campaigns.len();
+                self.record.projections = campaigns.map(|campaign| self.cluster.projection(campaign)).collect();
+            }
             Milestone::Edit => {
                 for (campaign, price_micros) in self.world.edits() {
                     self.cluster.edit(campaign, |spec| spec.price_micros = price_micros);

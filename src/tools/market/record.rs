@@ -1,6 +1,6 @@
 //! What the callers of a market saw, offline or live.
 
-use andante_campaign::{proto::Kind, traffic::HOUR_MS};
+use andante_campaign::{forecast::Interval, proto::Kind, traffic::HOUR_MS};
 
 use super::{
     allocation::Hearing,
@@ -72,6 +72,8 @@ impl Tally {
 pub(super) struct Record<'a> {
     pub(super) world: &'a World,
     pub(super) tallies: Vec<Tally>,
+    /// In a market with shocks, the plays that each campaign was projected to have at its end.
+    pub(super) projections: Vec<Interval>,
     /// The requests in each hour.
     pub(super) hours: Vec<u64>,
     /// The balances of all campaigns at some times of the flight.
@@ -83,7 +85,7 @@ impl<'a> Record<'a> {
     pub(super) fn new(world: &'a World) -> Self {
         let tallies = world.campaigns.iter().map(|_| Tally::default()).collect();
         let hours = vec![0; ((world.end_ms - world.start_ms) / HOUR_MS) as usize + 1];
-        Self { world, tallies, hours, samples: Vec::new(), hearing: Hearing::new(world) }
+        Self { world, tallies, projections: Vec::new(), hours, samples: Vec::new(), hearing: Hearing::new(world) }
     }
 
     /// The hour of the flight that contains this time.

@@ -167,6 +167,8 @@ impl Report {
         let at_old_price =
             tallies.iter().zip(&world.campaigns).map(|(tally, plan)| tally.at_old_price(plan.spec.price_micros));
         let lost = losses.each().map(|(reason, count)| Lost { reason: reason.text(), count });
+        let allocation = record.hearing.allocation(balances);
+        let cost_ratio = allocation.cost_ratio;
         Report {
             requests: record.hours.iter().sum(),
             billed: balances.iter().map(|balance| balance.billed).sum(),
@@ -186,11 +188,15 @@ impl Report {
             at_old_price: at_old_price.sum::<usize>() as u64,
             progress: record.samples.iter().map(|(at_ms, balances)| progress(record, *at_ms, balances)).collect(),
             daily_cap_used: world.options.daily_cap.map(|_| daily_cap_used(record)),
-            allocation: record.hearing.allocation(balances),
+            allocation,
             exchange: None,
             measured_cost: None,
             opt_ins: None,
-            resilience: world.options.shocks.as_ref().map(|shocks| Resilience::new(shocks, record, balances)),
+            resilience: world
+                .options
+                .shocks
+                .as_ref()
+                .map(|shocks| Resilience::new(shocks, record, balances, cost_ratio)),
         }
     }
 }

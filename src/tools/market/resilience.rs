@@ -28,11 +28,17 @@ pub struct Resilience {
     /// The plays while reports were missing, as a multiple of the plan. It is the figure for the whole time or for its
     /// second half, whichever is higher.
     pub pace_without_reports: Option<f64>,
+    /// The listener cost divided by the optimum's, if the market has computed that.
+    pub cost_ratio: Option<f64>,
+    /// The low and the high end of the projections after nine tenths of the flight, as shares of all booked plays.
+    pub projected: [f64; 2],
+    /// The share of those plays that were billed in the end.
+    pub delivered: f64,
 }
 
 impl Resilience {
     /// `balances` are those of all campaigns after the last outcome.
-    pub(super) fn new(shocks: &Shocks, record: &Record, balances: &[Balance]) -> Self {
+    pub(super) fn new(shocks: &Shocks, record: &Record, balances: &[Balance], cost_ratio: Option<f64>) -> Self {
         let world = record.world;
         let booked: f64 = world.campaigns.iter().map(|plan| plan.plays() as f64).sum();
         let planned = |at_ms: u64| booked * before(&world.visits_ms, at_ms) / world.visits as f64;
@@ -58,12 +64,18 @@ impl Resilience {
         let is_sound = |balance: &&Balance| {
             balance.billed_share() >= DELIVERED_MIN && unfunded_share(std::slice::from_ref(balance)) <= UNFUNDED_MAX
         };
+        let low: f64 = record.projections.iter().map(|plays| plays.low).sum();
+        let high: f64 = record.projections.iter().map(|plays| plays.high).sum();
+        let billed: u64 = balances.iter().map(|balance| balance.billed).sum();
         Self {
             shocks: shocks.clone(),
             sound_campaigns: balances.iter().filter(is_sound).count(),
             unfunded_share: unfunded_share(balances),
             lead: leads.fold(0.0, f64::max),
             pace_without_reports: shocks.stall.as_ref().map(|stall| highest_pace(&stall.during_ms)),
+            cost_ratio,
+            projected: [low / booked, high / booked],
+            delivered: billed as f64 / booked,
         }
     }
 }

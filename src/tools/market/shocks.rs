@@ -21,6 +21,7 @@ const BATCHES_MIN: u64 = 4;
 const PLAYED: u64 = 0x91a;
 const PLAY_TIME: u64 = 0x91b;
 const POSITION: u64 = 0x91c;
+const STILL_PLAYED: u64 = 0x91d;
 
 /// What disturbs a market. All times count from the start of the flight.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -35,6 +36,8 @@ pub struct Shocks {
     pub played_within_ms: u64,
     /// The share of the placements that are neither played nor reported.
     pub unplayed: f64,
+    /// From some time on, listeners play fewer of the placements.
+    pub fewer_plays: Option<FewerPlays>,
     /// Whether all reports come from a log on the next morning.
     pub has_daily_log: bool,
     /// Reports stop for a while.
@@ -64,6 +67,15 @@ pub struct Batches {
     pub variation: f64,
     /// The share of the requests that come at any time instead.
     pub steady_share: f64,
+}
+
+/// A lasting drop in the share of the placements that listeners reach.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct FewerPlays {
+    /// When it begins.
+    pub from_ms: u64,
+    /// The share of the usual plays that no longer happen. Their placements get no report.
+    pub share: f64,
 }
 
 /// A time without reports.
@@ -140,6 +152,15 @@ impl Shocks {
                 shocks.played_within_ms = pick(&mut rng, &[0, 20 * HOUR_MS]);
             }
         }
+        if shocks.batches.is_none() && shocks.outage_ms.is_none() && rng.random_bool(0.3) {
+            // In a flight of a week, these are a weekend, an outage on the first day, and a launch after a trial.
+            let (from, until) = pick(&mut rng, &[(24, 72), (2, 14), (2, 74)]);
+            shocks.outage_ms = Some(flight_ms * from / 168..flight_ms * until / 168);
+        }
+        if rng.random_bool(0.15) {
+            let from_ms = rng.random_range(0..flight_ms / 2);
+            shocks.fewer_plays = Some(FewerPlays { from_ms, share: pick(&mut rng, &[0.2, 0.4]) });
+        }
         shocks
     }
 
@@ -161,6 +182,9 @@ impl Shocks {
         }
         if self.unplayed > 0.0 {
             lines.push(format!("{:.0} % of the placements are neither played nor reported", 100.0 * self.unplayed));
+        }
+        if let Some(FewerPlays { from_ms, share }) = self.fewer_plays {
+            lines.push(format!("listeners play {:.0} % fewer placements from hour {}", 100.0 * share, hours(from_ms)));
         }
         if self.has_daily_log {
             lines.push("reports come from a log on the next morning".into());
@@ -204,6 +228,12 @@ impl Shocks {
     /// Whether the listener reaches the placement with this number.
     pub(super) fn is_played(&self, seed: u64, row: u64) -> bool {
         uniform(seed, row, PLAYED) >= self.unplayed
+    }
+
+    /// Whether the listener no longer reaches the placement with this number, which was made at this time.
+    pub(super) fn is_no_longer_played(&self, seed: u64, row: u64, placed_ms: u64) -> bool {
+        self.fewer_plays
+            .is_some_and(|fewer| placed_ms >= fewer.from_ms && uniform(seed, row, STILL_PLAYED) < fewer.share)
     }
 
     /// Delays or loses the report of a placement that was made at this time on this surface.

@@ -76,6 +76,8 @@ const SKIPPED_IF_DISLIKED: f64 = 0.9;
 
 /// The parts of the flight after which the spend is sampled.
 const SAMPLED_AT: [f64; 4] = [0.125, 0.25, 0.5, 0.75];
+/// The part of the flight after which a market with shocks projects the final spend.
+const PROJECTED_AT: f64 = 0.9;
 /// The odd requests after the first third. The first half is far too weak, and the second half far too strong.
 const ODD_REQUESTS: u64 = 100;
 const ODD_FACTORS: [f64; 2] = [1e-4, 1e3];
@@ -136,6 +138,8 @@ pub(super) enum Milestone {
     LongerWindow,
     /// The leader crashes.
     Crash,
+    /// The final spend of all campaigns is projected.
+    Projection,
 }
 
 /// The one report that a caller sends for a placement.
@@ -446,6 +450,7 @@ impl World {
         if let Some(shocks) = &self.options.shocks {
             milestones.extend(shocks.window_grows_ms.map(|ms| (self.start_ms + ms, Milestone::LongerWindow)));
             milestones.extend(shocks.crashes_ms.iter().map(|ms| (self.start_ms + ms, Milestone::Crash)));
+            milestones.push((at(PROJECTED_AT), Milestone::Projection));
         }
         milestones.sort_unstable();
         milestones
@@ -460,8 +465,19 @@ impl World {
 
     /// What the caller reports if it places this candidate in a visit. It is `None` if the caller reports nothing.
     pub(super) fn fate(&self, visit: u64, candidate: Candidate) -> Option<Fate> {
+        if let Some(shocks) = &self.options.shocks {
+            let placed_ms = self.visit_ms(visit) - self.start_ms;
+            if shocks.is_no_longer_played(self.options.seed, row(visit, candidate), placed_ms) {
+                return None;
+            }
+        }
+        self.usual_fate(visit, candidate)
+    }
+
+    /// The same before any drop in plays.
+    pub(super) fn usual_fate(&self, visit: u64, candidate: Candidate) -> Option<Fate> {
         let Options { seed, reports, slots, speed, late, report_after_ms, .. } = self.options;
-        let row = visit ^ u64::from(candidate.track) << 40;
+        let row = row(visit, candidate);
         if self.options.shocks.as_ref().is_some_and(|shocks| !shocks.is_played(seed, row)) {
             return None;
         }
@@ -571,6 +587,11 @@ impl World {
         candidates.dedup_by_key(|candidate| candidate.track);
         Request { number, now_ms, listener: listener as usize, surface, market: *b"GB", candidates }
     }
+}
+
+/// The number from which the fate of a candidate in a visit is drawn.
+fn row(visit: u64, candidate: Candidate) -> u64 {
+    visit ^ u64::from(candidate.track) << 40
 }
 
 /// Whether a listener is in the tenth whose relevances are on another scale.

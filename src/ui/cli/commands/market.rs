@@ -364,6 +364,9 @@ fn print_resilience(out: &mut impl Write, resilience: &Resilience, campaigns: us
         writeln!(out, "silence       while reports were missing, campaigns played {pace:.2} times their plan")?;
     }
     writeln!(out, "lead          plays were at most {} of the budgets ahead of plan", percent::<1>(resilience.lead))?;
+    let [low, high] = resilience.projected.map(percent::<1>);
+    let delivered = percent::<1>(resilience.delivered);
+    writeln!(out, "projection    {low} to {high} after nine tenths of the flight, and {delivered} were delivered")?;
     let sound = resilience.sound_campaigns;
     writeln!(
         out,
