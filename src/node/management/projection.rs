@@ -188,15 +188,17 @@ pub(super) fn add_projection(
         settled_micros.saturating_add(more.saturating_mul(price_micros)).min(budget_micros)
     };
     let projected = delivery.project(offered);
+    let awaited = projected.and(awaited_reports(&delivery));
     let basis = match projected.map(|(_, basis)| basis) {
         None if delivery.elapsed_ms > 0.0 => "It has run too briefly, and there is no forecast for its tracks.",
         None => "It has not started, and there is no forecast for its tracks.",
         Some(Basis::Stopped) => "It cannot deliver anything more as things stand.",
+        Some(Basis::Pace) if awaited.is_some() => "It gets as many placements as its plan needs.",
         Some(Basis::Pace) => "It delivers as fast as it needs to.",
         Some(Basis::Forecast) => "This rests mainly on the forecast for its tracks.",
         Some(Basis::Delivery) => "This rests mainly on what it has delivered so far.",
     };
-    let basis = match projected.and(awaited_reports(&delivery)) {
+    let basis = match awaited {
         Some(awaited) => format!("{basis} {awaited}"),
         None => basis.to_owned(),
     };
