@@ -96,7 +96,9 @@ pub(super) async fn reports(
             true => Ok(report(shared, probes, deadline).await),
             false => report_at(shared, node, probes, deadline).await,
         };
-        (node, answer)
+        // A node before level 8 tells its peers that it is stopping, but leaves that out of its report.
+        let is_leaving = shared.leaders.is_leaving(node);
+        (node, answer.map(|report| NodeReport { stopping: report.stopping || is_leaving, ..report }))
     });
     join_all(asked).await.into_iter().collect_map()
 }

@@ -3,10 +3,7 @@
 use andante_api::v1::{GetClusterStatusResponse, NodeStatus, ShardStatus};
 use andante_cluster::NodeId;
 
-use super::{
-    is_in_step,
-    safety::{Standard, has_majority, is_unreliable, voters},
-};
+use super::safety::{Standard, has_majority, is_unreliable, is_working, voters};
 
 /// Returns why `node` must not stop now, or `None` if it may. Without a node, the answer holds for any one node.
 /// Problems that a restart does not make worse, such as an overdue backup, do not count.
@@ -44,7 +41,7 @@ fn obstacle(nodes: &[NodeStatus], group: &ShardStatus, node: Option<NodeId>) -> 
     let candidates = node.map_or_else(|| voters(group).map(|voter| voter.node_id).collect(), |node| vec![node]);
     let lost = candidates.into_iter().find(|lost| !survives(*lost))?;
     let all = voters(group).count();
-    let in_sync = voters(group).filter(|voter| is_in_step(voter) && voter.node_id != lost).count();
+    let in_sync = voters(group).filter(|voter| is_working(nodes, voter) && voter.node_id != lost).count();
     if 2 * in_sync <= all {
         return Some(format!("would have only {in_sync} of its {all} voters in sync"));
     }
@@ -95,6 +92,9 @@ mod tests {
         let mut one_unfit = status(&[1, 2, 3]);
         one_unfit.nodes[1].flaws.push(Ailment::DiskFull.name().into());
         assert_eq!(may_stop(&one_unfit), [false, true, false, false]);
+        let mut from_older_node = status(&[1, 2, 3]);
+        from_older_node.nodes[2].error = "connection refused".into();
+        assert_eq!(may_stop(&from_older_node), [false, false, true, false]);
         assert_eq!(may_stop(&all), [true; 4]);
         assert_eq!(may_stop(&one_behind), [false, false, true, false]);
         assert_eq!(may_stop(&detoured), [true, false, true, false]);

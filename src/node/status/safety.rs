@@ -27,6 +27,12 @@ pub(super) fn is_unreliable(node: &NodeStatus) -> bool {
     node.flaws.iter().any(|flaw| severe.contains(&flaw.as_str()))
 }
 
+/// Whether a replica is in step, and its node answers. A status from a node before 0.8.0 shows the replicas of a dead node as
+/// in step for some seconds.
+pub(super) fn is_working(nodes: &[NodeStatus], replica: &ReplicaStatus) -> bool {
+    is_in_step(replica) && !nodes.iter().any(|node| node.node_id == replica.node_id && !node.error.is_empty())
+}
+
 pub(super) fn voters(group: &ShardStatus) -> impl Iterator<Item = &ReplicaStatus> {
     group.replicas.iter().filter(|replica| replica.voter)
 }
@@ -35,7 +41,7 @@ pub(super) fn voters(group: &ShardStatus) -> impl Iterator<Item = &ReplicaStatus
 pub(super) fn has_majority(nodes: &[NodeStatus], group: &ShardStatus, lost: &[NodeId], standard: Standard) -> bool {
     let node = |id: NodeId| nodes.iter().find(|node| node.node_id == id);
     let counts = |voter: &&ReplicaStatus| {
-        is_in_step(voter)
+        is_working(nodes, voter)
             && !lost.contains(&voter.node_id)
             && (standard < Standard::Reliable || !node(voter.node_id).is_some_and(is_unreliable))
             && (standard < Standard::Fit || !voter.unfit)
