@@ -421,6 +421,16 @@ fn options_and_files_mean_what_people_write() {
 }
 
 #[test]
+fn a_change_of_owner_for_several_campaigns_shows_the_warnings_of_each() {
+    let node = Node::start();
+    for name in ["a", "b"] {
+        node.create(name, &["--track", name]);
+    }
+    let (code, text) = node.shown(&["campaign", "update", "--for-owner", "label", "--owner", "buyer", "--hold", "40s"]);
+    assert!(code == 0 && text.contains("warning: a: the hold time") && text.contains("warning: b: "), "{text}");
+}
+
+#[test]
 fn many_campaigns_change_at_once() {
     let node = Node::start();
     for name in ["a", "b", "c"] {

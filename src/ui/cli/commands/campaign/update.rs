@@ -158,7 +158,12 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
             let changes = if dry_run {
                 change.check(&client, &name).await?
             } else {
-                change.make(&client, &name).await?.0.changes
+                let (updated, _) = change.make(&client, &name).await?;
+                // Other warnings would repeat for every campaign, but these concern what the former owner is billed.
+                if updated.changes.iter().any(|change| change.field == "owner") {
+                    warn(output, &Vec::from_iter(updated.warnings.iter().map(|warning| format!("{name}: {warning}"))));
+                }
+                updated.changes
             };
             let mut lines = changes::lines(&changes, &change.wording);
             let is_postponed = postponed::is_postponed(&changes, time::now_ms());
