@@ -26,7 +26,7 @@ exit_codes! {
     STANDING_BY = 7, "`backup run --once` made no backup, because another scheduler is active for the target.";
     PARTLY_DONE = 8, "Some campaigns or plays were changed, and others failed. It is safe to repeat the command.";
     ROWS_LOST = 9, "The export has a gap that nobody has accepted. `feed gaps` shows what was lost.";
-    DEGRADED = 10, "`cluster status` found the cluster degraded, or `cluster can-stop` found that no node may stop.";
+    DEGRADED = 10, "`cluster status` found the cluster degraded, or `cluster can-stop` found that the stop is not safe.";
     SHARDS_UNAVAILABLE = 11, "`cluster status` found that a shard or the directory does not answer.";
     CANCELLED = 12, "The operation was cancelled.";
     OPERATION_FAILED = 13, "The operation failed.";
