@@ -24,7 +24,9 @@ fn a_drain_ends_when_its_node_has_given_up_its_vote_or_says_that_the_node_keeps_
     let mut world = World::new(1, 4);
     world.voters = [1, 2, 3].into();
     let id = world.drain(2).expect("begins");
-    world.run();
+    world.execute(Duration::ZERO);
+    world.arrive(0);
+    world.execute(Duration::ZERO);
     assert_eq!(world.now().drained(), [2].into());
     assert_eq!(world.operation(id).state(), OperationState::Running);
     let result = |world: &World| match execute::next(&world.now(), &world.seen(Duration::ZERO)) {
