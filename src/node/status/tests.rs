@@ -448,7 +448,8 @@ fn the_cluster_survives_one_failure_less_with_an_unfit_node() {
 
 #[test]
 fn a_node_that_has_just_died_or_is_stopping_or_starting_counts_for_no_majority() {
-    let changes: [(&str, fn(&mut View)); 4] = [
+    type Change = fn(&mut View);
+    let changes: [(&str, Change); 4] = [
         ("died", |view| drop(view.reports.insert(3, Err("connection refused".into())))),
         ("was not asked", |view| drop(view.reports.remove(&3))),
         ("is stopping", |view| view.report(3).stopping = true),
