@@ -12,7 +12,7 @@ peer_modules='"version":"v2","modules":[{"path":"src/router/peer/proto"},{"path"
 lint_protos() (
     buf=$(realpath "$tools/bin/buf")
     (cd src/api/proto && "$buf" lint --config '{"version":"v2","lint":{"use":["STANDARD","COMMENTS"]}}') &&
-        for dir in src/campaign/proto src/node/base/access/proto src/node/base/records/proto cluster/src/proto; do
+        for dir in src/campaign/proto src/base/access/proto src/base/records/proto cluster/src/proto; do
             (cd "$dir" && "$buf" lint --config '{"version":"v2","lint":{"use":["STANDARD"]}}') || return 1
         done &&
         "$buf" lint src/router/peer/proto --config "{$peer_modules,\"lint\":{\"use\":[\"STANDARD\"]}}"
@@ -30,7 +30,7 @@ unbroken_protos() (
     }
     # Users generate code from the API, so its names must stay too. For the others, only the encoding must stay.
     unbroken src/api/proto FILE api && unbroken src/campaign/proto WIRE book && unbroken cluster/src/proto WIRE cluster || return 1
-    unbroken src/node/base/access/proto WIRE access && unbroken src/node/base/records/proto WIRE node && cd "$root" &&
+    unbroken src/base/access/proto WIRE access && unbroken src/base/records/proto WIRE node && cd "$root" &&
         "$buf" breaking src/router/peer/proto --config "{$peer_modules,\"breaking\":{\"use\":[\"WIRE\"]}}" --against "$released/peer.binpb"
 )
 

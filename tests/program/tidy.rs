@@ -79,7 +79,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("cluster/storage/file_lock.rs", "threads", "waits at a node's start for a lock that was just released"),
     ("src/client/leftovers.rs", "threads", "only a client on the machine's own network starts it"),
     ("src/data/backup/", "threads", "a client"),
-    ("src/node/base/telemetry/writer.rs", "threads", "the process's log writer, which the simulation never starts"),
+    ("src/base/telemetry/writer.rs", "threads", "the process's log writer, which the simulation never starts"),
     ("src/ui/cli/", "threads", "the command line is not a node"),
     ("src/ui/cli/commands/ingest/metrics.rs", "sockets", "the metrics of a client"),
     ("src/ui/console/", "threads", "it has threads of its own, and the simulation does not run it"),
@@ -132,7 +132,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "src/node/base",
+        "src/base",
         &[
             "wire_spec",
             "words",
@@ -340,7 +340,7 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("cluster/src/peer/server.rs", 2, "one connection each"),
     ("cluster/src/peer/service.rs", 1, "one connection"),
     ("cluster/src/tasks.rs", 2, "the supervisor"),
-    ("src/node/base/telemetry/writer.rs", 1, "the log writer, which outlives the node"),
+    ("src/base/telemetry/writer.rs", 1, "the log writer, which outlives the node"),
     ("src/node/server/handlers/connections.rs", 1, "one connection"),
     ("src/node/server/handlers/feed.rs", 1, "one call"),
     ("src/node/server/handlers/jobs.rs", 1, "one call"),
@@ -353,7 +353,7 @@ fn a_node_starts_its_tasks_through_the_supervisor() {
     for folder in [
         "cluster/src",
         "src/actor",
-        "src/node/base",
+        "src/base",
         "src/node/management",
         "src/node/rules",
         "src/router",

@@ -58,15 +58,15 @@ const MODULES: &[Module] = &[
         descriptors: None,
     },
     Module {
-        folder: "src/node/base/access",
-        protos: &["src/node/base/access/proto"],
+        folder: "src/base/access",
+        protos: &["src/base/access/proto"],
         files: &["andante/access/v1/access.proto"],
         settings: |builder| builder.btree_map(".").build_client(false).build_server(false),
         descriptors: None,
     },
     Module {
-        folder: "src/node/base/records",
-        protos: &["src/node/base/records/proto"],
+        folder: "src/base/records",
+        protos: &["src/base/records/proto"],
         files: &[
             "andante/node/v1/activity.proto",
             "andante/node/v1/backups.proto",
