@@ -35,7 +35,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECKED_FOR: Duration = Duration::from_secs(600);
 
 /// The numbers that this node knows.
-pub(super) struct Surfaces {
+pub(crate) struct Surfaces {
     host: Arc<Host>,
     clock: Arc<NodeClock>,
     /// The number of each surface in use and the time until which it is valid, by the hash of the name.
@@ -58,7 +58,7 @@ struct Loaded {
 }
 
 impl Surfaces {
-    pub(super) fn start(host: Arc<Host>, clock: Arc<NodeClock>) -> Self {
+    pub(crate) fn start(host: Arc<Host>, clock: Arc<NodeClock>) -> Self {
         let (requests, queue) = mpsc::channel(SLOTS);
         let writer = host.tasks().vital("surfaces", write(host.clone(), clock.clone(), queue));
         Self { host, clock, checked: papaya::HashMap::default(), loaded: Mutex::default(), requests, writer }
@@ -66,13 +66,13 @@ impl Surfaces {
 
     /// The number of the surface with this hash, if the node knows it for a request with this deadline.
     #[inline]
-    pub(super) fn known(&self, hash: u64, deadline: Instant) -> Option<u16> {
+    pub(crate) fn known(&self, hash: u64, deadline: Instant) -> Option<u16> {
         self.checked.pin().get(&hash).filter(|(_, until)| deadline < *until).map(|(number, _)| *number)
     }
 
     /// The number of a surface that is not [`Surfaces::known`], or 0. A new surface gets one only if the request may lead
     /// to a token, which `promotes` says. Uses at most half of the time until `deadline`.
-    pub(super) async fn assign(&self, name: &str, promotes: impl FnOnce() -> bool, deadline: Instant) -> u16 {
+    pub(crate) async fn assign(&self, name: &str, promotes: impl FnOnce() -> bool, deadline: Instant) -> u16 {
         let hash = surface_hash(name);
         let now = Instant::now();
         let mut directory = self.host.directory();
@@ -130,7 +130,7 @@ impl Surfaces {
         requested.get(&hash).copied()
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.writer.abort();
     }
 }

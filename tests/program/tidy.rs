@@ -5,7 +5,7 @@
 //! - A node starts its tasks through `cluster/src/tasks.rs`, which supervises them.
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
 //! - The client and the exporter build without the server.
-//! - No modules of the command line, the console or the simulation import each other, at any depth.
+//! - No modules of the router, the command line, the console or the simulation import each other, at any depth.
 
 mod bindings;
 
@@ -159,7 +159,23 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("src/actor", &["weeks", "cell", "shard", "*"]),
-    ("src/router", &["learner", "listener_cost", "peer", "counters", "decision_log", "topology", "exchange", "*"]),
+    (
+        "src/router",
+        &[
+            "learned",
+            "peer",
+            "forecast_counts",
+            "decision_log",
+            "surfaces",
+            "topology",
+            "exchange",
+            "settle",
+            "router",
+            "outcome",
+            "tokens",
+            "score",
+        ],
+    ),
     ("src/node/management", &["selection", "reports", "*"]),
     ("src/node/status", &["*", "operation", "preview", "activity"]),
     ("src/node/server", &["node", "handlers"]),
@@ -235,6 +251,11 @@ fn modules_import_only_lower_layers() {
 #[test]
 fn no_modules_of_the_command_line_import_each_other() {
     ["src/ui/cli", "src/ui/console", "src/ui/shared"].into_iter().for_each(assert_no_cycles);
+}
+
+#[test]
+fn no_modules_of_the_router_import_each_other() {
+    assert_no_cycles("src/router");
 }
 
 #[test]

@@ -11,7 +11,7 @@ const MOVED: &[(&str, &str)] = &[
     ("andante_server::work", "andante_base::work"),
     ("andante_server::cell", "andante_actor::cell"),
     ("andante_server::shard", "andante_actor::shard"),
-    ("andante_server::counters", "andante_router::counters"),
+    ("andante_server::counters", "andante_router::forecast_counts"),
     ("andante_server::decision_log", "andante_router::decision_log"),
     ("andante_server::exchange", "andante_router::exchange"),
     ("andante_server::peer", "andante_router::peer"),
@@ -29,6 +29,7 @@ const MOVED: &[(&str, &str)] = &[
 /// Adds directives for the present targets, so that a filter for a release selects the same lines as before.
 pub(super) fn directives(filter: &str) -> String {
     // Spaces around a directive would belong to its name. The first release named its modules `andante::router`.
+    let filter = filter.replace("andante_router::counters", "andante_router::forecast_counts");
     let given: Vec<String> = filter.split(',').map(|one| one.trim().replace("andante::", "andante_server::")).collect();
     let mut added: Vec<String> = Vec::new();
     for (old, new) in MOVED {
@@ -86,6 +87,7 @@ mod tests {
             ("andante_server::shard=info,andante_server=debug", "andante_actor::shard::machine", false),
             ("andante=debug,andante_server::node=info", "andante_actor::supervisor", true),
             ("andante_router=debug,andante_server=info", "andante_router::peer", true),
+            ("info,andante_router::counters=debug", "andante_router::forecast_counts::hand_over", true),
             ("andante_cli::console=debug", "andante_console::login", true),
         ] {
             let targets: Targets = directives(filter).parse().unwrap();

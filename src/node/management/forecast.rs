@@ -21,7 +21,7 @@ use andante_campaign::{
 use andante_cluster::NodeId;
 use andante_machine::sort::CollectMap as _;
 use andante_router::{
-    counters::Counters,
+    forecast_counts::Counters,
     listener_cost::ListenerCosts,
     peer::v1::ReadCounts,
     topology::{Entry, Topology},

@@ -12,6 +12,7 @@
 mod answer;
 mod carried;
 mod listeners;
+mod takes;
 mod wire;
 
 use std::{
@@ -36,8 +37,11 @@ use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
 
-pub(crate) use self::carried::Carried;
 use self::listeners::Listeners;
+pub(crate) use self::{
+    carried::Carried,
+    takes::{SHARED_REQUESTS_MAX, SharedCalls},
+};
 use crate::{peer::v1, topology::Topology};
 
 /// The most reports in one call. Further cells wait for the next call.

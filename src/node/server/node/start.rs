@@ -27,8 +27,8 @@ use andante_macros::boxed;
 use andante_management::Management;
 use andante_router::{
     Router,
-    counters::Counters,
     exchange::Exchange,
+    forecast_counts::Counters,
     topology::{self, Catalog, Topology},
 };
 use anyhow::Context;

@@ -1,25 +1,22 @@
 //! Makes the response of a score request from its winners.
 
 use andante_api::v1;
-use andante_base::feature;
 use andante_campaign::{
     goal::GoalKind,
     merge::Offer,
-    quote::{QUOTE_LIFE_MS, Quote, cluster_tag, expiry_s, quoted_score},
+    quote::{QUOTE_LIFE_MS, Quote, expiry_s, quoted_score},
     score::Intent,
     slate::{Contest, Organic},
 };
 
 use super::{
-    Router,
     candidates::Candidates,
-    decisions::{cut_to_fit, decided},
-    mint::Token,
+    explain::{cut_to_fit, decided},
     odds::odds,
-    place::Placing,
-    score::Scoring,
+    scoring::Scoring,
+    winners::Placing,
 };
-use crate::topology::Entry;
+use crate::{router::Router, tokens::Token, topology::Entry};
 
 /// The reply to a score request, with what is needed to finish its slate.
 pub(super) struct Scored<'a> {
@@ -117,16 +114,6 @@ impl Router {
             self.log_score(scoring, (&decided, odds), omitted, &response);
         }
         (response, quotes)
-    }
-
-    pub(super) fn sign(&self, quote: &Quote) -> Vec<u8> {
-        let keys = self.keys.load();
-        let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
-        if self.feature_level() >= feature::PRIVACY {
-            quote.sign_privately(&keys, cluster)
-        } else {
-            quote.sign(&keys, cluster)
-        }
     }
 
     /// Makes an offer for each winner, and gives the winner the score of its quote. A winner is dropped if its campaign's

@@ -21,7 +21,7 @@ impl Default for Demand {
 impl Demand {
     /// Counts a request.
     #[inline]
-    pub(super) fn count(&self, market: &str) {
+    pub(crate) fn count(&self, market: &str) {
         let letter = |byte: u8| usize::from(byte.wrapping_sub(b'A'));
         if let [first, second] = *market.as_bytes()
             && letter(first) < LETTERS

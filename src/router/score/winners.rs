@@ -1,10 +1,7 @@
 //! Picks the winners among the bids of a request. For a request with slots, it takes their tokens from this node's cells
 //! and notes the winners for which a leader must be asked.
 
-use andante_actor::{
-    auction::Awarded,
-    cell::{Cell, ScoreQuery, TakeRefused},
-};
+use andante_actor::{auction::Awarded, cell::TakeRefused};
 use andante_api::v1;
 use andante_campaign::{
     explain::LostReason,
@@ -14,8 +11,8 @@ use andante_campaign::{
     token::Origin,
 };
 
-use super::{Router, mint::Token, score::Scoring};
-use crate::topology::Entry;
+use super::scoring::Scoring;
+use crate::{router::Router, tokens::Token, topology::Entry};
 
 /// The winners of a request so far.
 pub(super) struct Placing {
@@ -135,22 +132,5 @@ impl Placing {
             (false, true) => LostReason::NoSlot,
             (false, false) => self.lost,
         }
-    }
-}
-
-impl Router {
-    /// Takes one token from a cell of this node. A refusal is counted, unless the leader may still have a token.
-    pub(super) fn take_token(
-        &self,
-        query: &ScoreQuery,
-        cell: &Cell,
-        origin: Origin,
-        hold_ms: u64,
-    ) -> Result<Token, TakeRefused> {
-        let taken = cell.take(query);
-        if taken.is_err_and(|refused| refused != TakeRefused::AtLeader) {
-            self.topology.metrics.takes_refused.inc();
-        }
-        Ok(self.mint(query, cell, taken?, origin, hold_ms))
     }
 }

@@ -1,17 +1,15 @@
-//! Answers other nodes' routers, which ask for offers and tokens that only this node has.
+//! Answers other nodes' routers, which ask for bids that only this node can make.
 
 use std::iter::repeat;
 
 use andante_actor::cell::{BidTerms, OptInAccess, ScoreQuery};
-use andante_campaign::{explain::LostReason, listener_cost::Ceiling, opt_in::OptInTerms, score::Intent, token::Origin};
+use andante_api::CANDIDATES_MAX;
+use andante_campaign::{explain::LostReason, listener_cost::Ceiling, opt_in::OptInTerms, score::Intent};
 use andante_cluster::ShardId;
 use tonic::Status;
 
-use super::{Router, mint::Token, takes::REQUESTS_MAX};
-use crate::{exchange::Carried, peer::v1, topology::ShardSet};
+use crate::{peer::v1, router::Router, topology::ShardSet};
 
-/// The most candidates in a request, which is the API's limit.
-const CANDIDATES_MAX: usize = 500;
 /// The most campaigns with lost offers in a request.
 const LOSSES_MAX: usize = 4_096;
 
@@ -103,43 +101,5 @@ impl Router {
             }
         }
         Ok(())
-    }
-
-    /// Tokens for another node's winners or quotes, and answers to the reports that came with them.
-    pub fn take_for_peer(&self, request: &v1::TakeRequest) -> Result<v1::TakeResponse, Status> {
-        if request.further.len() >= REQUESTS_MAX {
-            return Err(Status::invalid_argument(format!("expected at most {REQUESTS_MAX} requests in one call")));
-        }
-        let first = self.take_for_one(request)?;
-        let further = request.further.iter().map(|request| self.take_for_one(request)).collect::<Result<_, _>>()?;
-        Ok(v1::TakeResponse { further, ..first })
-    }
-
-    fn take_for_one(&self, request: &v1::TakeRequest) -> Result<v1::TakeResponse, Status> {
-        let count = request.campaigns.len().max(request.quotes.len()).max(request.reports.len());
-        if count > CANDIDATES_MAX {
-            return Err(Status::invalid_argument(format!(
-                "expected at most {CANDIDATES_MAX} campaigns, quotes or reports, but got {count}"
-            )));
-        }
-        let taken = if request.quotes.is_empty() { self.slots_for_peer(request) } else { self.claim_for_peer(request) };
-        Ok(v1::TakeResponse { taken, answers: Carried::answer(&self.topology, request), further: Vec::new() })
-    }
-
-    fn slots_for_peer(&self, request: &v1::TakeRequest) -> Vec<v1::Taken> {
-        let query = self.score_query(request.listener, request.surface, &request.market, Intent::Slots);
-        let surface = request.surface_number as u16;
-        let arm = request.arm as u16;
-        let take = |(campaign, track): (&u64, u64)| {
-            let shard = self.topology.shards.get(self.topology.host.shard_of(*campaign));
-            let cell = shard.filter(|shard| shard.hosts_actors()).and_then(|shard| shard.cell(*campaign));
-            let cell = cell.filter(|cell| cell.inbox().admits_take(query.now_ms));
-            let origin = Origin { surface, arm, track, ..Origin::default() };
-            let token = cell.and_then(|cell| self.take_token(&query, &cell, origin, request.hold_ms).ok());
-            token.map(Token::for_peer).unwrap_or_default()
-        };
-        // Nodes before feature level 4 send no tracks.
-        let tracks = request.tracks.iter().copied().chain(repeat(0));
-        request.campaigns.iter().zip(tracks).map(take).collect()
     }
 }

@@ -24,7 +24,7 @@ use futures::{
 };
 use tokio::time::Instant;
 
-use super::Router;
+use crate::router::Router;
 
 /// The events of one request for one shard: their positions, and the outcomes to settle.
 #[derive(Default)]

@@ -6,7 +6,8 @@ use andante_base::{rpc::Pool, work::Counted};
 use andante_campaign::merge::Offer;
 use tokio::time::Instant;
 
-use super::{Router, SlateCall, candidates::Candidates, reply::Scored};
+use super::{call::SlateCall, candidates::Candidates, reply::Scored};
+use crate::router::Router;
 
 impl Router {
     /// Builds the slate of a valid request before `deadline`. It gives up its `place` among the scores before it waits for

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::settle::Settler;
+use super::settler::Settler;
 
 /// This many outcomes leave at once. They fill their entries, and their callers may be able to send more.
 const ENOUGH_OUTCOMES: usize = 4_096;
@@ -26,7 +26,7 @@ const ENOUGH_OUTCOMES: usize = 4_096;
 const UNSETTLED_MAX: usize = 262_144;
 
 /// The patient outcomes of one node.
-pub(super) struct Collector {
+pub(crate) struct Collector {
     clock: Arc<NodeClock>,
     state: Mutex<State>,
     /// Wakes the sending task when the held outcomes get a new time to be sent.
@@ -57,12 +57,12 @@ impl Held {
 }
 
 impl Collector {
-    pub(super) fn new(clock: Arc<NodeClock>) -> Arc<Self> {
+    pub(crate) fn new(clock: Arc<NodeClock>) -> Arc<Self> {
         Arc::new(Self { clock, state: Mutex::default(), rescheduled: Notify::new() })
     }
 
     /// Holds outcomes of authenticated tokens of one shard. They are settled even if the result is dropped.
-    pub(super) fn hold(
+    pub(crate) fn hold(
         &self,
         shard: ShardId,
         outcomes: Vec<Outcome>,
@@ -85,7 +85,7 @@ impl Collector {
     }
 
     /// Holds an outcome that has no caller, unless too many are unsettled.
-    pub(super) fn post(&self, shard: ShardId, outcome: Outcome, deadline: Instant) {
+    pub(crate) fn post(&self, shard: ShardId, outcome: Outcome, deadline: Instant) {
         let has_room = self.state.lock().in_flight < UNSETTLED_MAX;
         if has_room {
             drop(self.hold(shard, vec![outcome], deadline));
@@ -93,7 +93,7 @@ impl Collector {
     }
 
     /// Ends the wait of the outcomes that are held now.
-    pub(super) fn flush(&self) {
+    pub(crate) fn flush(&self) {
         if let Some(held) = &mut self.state.lock().held {
             held.hurry();
             self.rescheduled.notify_one();
@@ -101,13 +101,13 @@ impl Collector {
     }
 
     /// Whether every outcome has its result.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let state = self.state.lock();
         state.held.is_none() && state.in_flight == 0
     }
 
     /// Sends the outcomes when they are due, until the task is aborted.
-    pub(super) async fn run(self: Arc<Self>, settler: Arc<Settler>) {
+    pub(crate) async fn run(self: Arc<Self>, settler: Arc<Settler>) {
         let mut sending = FuturesUnordered::new();
         loop {
             let departure = self.state.lock().held.as_ref().map(|held| held.departure);

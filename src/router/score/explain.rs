@@ -6,7 +6,7 @@ use andante_actor::cell::{BidTerms, Cell, Standing};
 use andante_api::v1::{self, DecisionReason};
 use andante_campaign::{goal::GoalKind, merge::Offer, score::Intent};
 
-use super::{place::Placing, score::Scoring};
+use super::{scoring::Scoring, winners::Placing};
 use crate::topology::Entry;
 
 /// The most bytes of decisions in a reply or a logged record. gRPC clients refuse messages above 4 MiB by default.

@@ -13,8 +13,8 @@ use andante_campaign::{
     slate::{Organic, Protection, SlateRule},
 };
 
-use super::{Router, score::Scoring};
-use crate::{listener_cost::Source, topology::Entry};
+use super::scoring::Scoring;
+use crate::{learned::listener_cost::Source, router::Router, topology::Entry};
 
 /// The candidates that a request's listener hears without promotion.
 pub(super) fn organic(request: &v1::ScoreRequest, relevances: &[f64]) -> Organic {

@@ -11,7 +11,7 @@ use andante_campaign::{
     score::{Intent, need},
 };
 
-use super::{decisions::Decided, place::Placing, score::Scoring};
+use super::{explain::Decided, scoring::Scoring, winners::Placing};
 use crate::topology::Entry;
 
 /// The figures of one decision that depend on the other bids.

@@ -16,7 +16,6 @@ use futures::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::Router;
 use crate::{
     peer::{
         CallError,
@@ -26,7 +25,7 @@ use crate::{
 };
 
 /// The most requests in one call.
-pub(super) const REQUESTS_MAX: usize = 32;
+pub(crate) const SHARED_REQUESTS_MAX: usize = 32;
 /// The most tokens of a request that shares a call. A larger request is sent alone, which bounds the size of a shared call.
 const TOKENS_MAX: usize = 16;
 
@@ -43,39 +42,47 @@ struct SharedCall {
 
 /// The latest call to each node.
 #[derive(Default)]
-pub(super) struct SharedCalls(Mutex<BTreeMap<NodeId, Weak<SharedCall>>>);
+pub(crate) struct SharedCalls(Mutex<BTreeMap<NodeId, Weak<SharedCall>>>);
 
-impl Router {
+impl SharedCalls {
     /// Takes tokens at another node. After an error, that node may have issued them. They then stay on hold until they expire.
-    pub(super) async fn take_at(
+    pub(crate) async fn take(
         &self,
+        topology: &Arc<Topology>,
+        level: u32,
         node: NodeId,
         request: TakeRequest,
         deadline: Instant,
     ) -> Result<TakeResponse, CallError> {
         let is_large = request.quotes.len().max(request.campaigns.len()) > TOKENS_MAX;
         // A call can belong to only one trace.
-        if is_large || is_traced() || self.feature_level() < feature::SHARED_TAKES || mutant!(RpcWithoutDeadline) {
-            return Box::pin(self.topology.links.take(node, request, deadline)).await;
+        if is_large || is_traced() || level < feature::SHARED_TAKES || mutant!(RpcWithoutDeadline) {
+            return Box::pin(topology.links.take(node, request, deadline)).await;
         }
-        let (call, place) = self.join_call(node, request, deadline);
+        let (call, position) = self.join(topology, node, request, deadline);
         tokio::task::yield_now().await;
         let responses = timeout_at(deadline, call.result.clone()).await.map_err(|_| CallError::Deadline)??;
-        responses.lock().get_mut(place).map(std::mem::take).ok_or(CallError::Refused)
+        responses.lock().get_mut(position).map(std::mem::take).ok_or(CallError::Refused)
     }
 
-    /// Adds a request to a call that has not begun, and returns that call with the request's place in it.
-    fn join_call(&self, node: NodeId, request: TakeRequest, deadline: Instant) -> (Arc<SharedCall>, usize) {
-        let mut calls = self.shared_calls.0.lock();
+    /// Adds a request to a call that has not begun, and returns that call with the request's position in it.
+    fn join(
+        &self,
+        topology: &Arc<Topology>,
+        node: NodeId,
+        request: TakeRequest,
+        deadline: Instant,
+    ) -> (Arc<SharedCall>, usize) {
+        let mut calls = self.0.lock();
         if let Some(call) = calls.get(&node).and_then(Weak::upgrade) {
             let mut waiting = call.waiting.lock();
-            if (1..REQUESTS_MAX).contains(&waiting.len()) {
+            if (1..SHARED_REQUESTS_MAX).contains(&waiting.len()) {
                 waiting.push((request, deadline));
                 return (call.clone(), waiting.len() - 1);
             }
         }
         let waiting = Arc::new(Mutex::new(vec![(request, deadline)]));
-        let result = send(self.topology.clone(), node, waiting.clone()).boxed().shared();
+        let result = send(topology.clone(), node, waiting.clone()).boxed().shared();
         let call = Arc::new(SharedCall { waiting, result });
         calls.retain(|_, call| call.strong_count() > 0);
         calls.insert(node, Arc::downgrade(&call));

@@ -17,7 +17,7 @@ use andante_campaign::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use crate::learner::Learner;
+use super::learner::Learner;
 
 /// The most surfaces with meters of their own, and the most models of one surface. Further ones share a meter with this
 /// name, which no surface can have. A caller that names a new model in each request therefore cannot escape the limit.

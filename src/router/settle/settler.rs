@@ -29,8 +29,8 @@ use tokio::{
 };
 use tonic::Code;
 
-use super::Router;
 use crate::{
+    forecast_counts::Counters,
     peer::v1::{self, question, settle_response},
     topology::Topology,
 };
@@ -41,7 +41,7 @@ const SETTLE: &str = "andante.peer.v1.Question/Settle";
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Takes outcomes to the proposers of their leaders.
-pub(super) struct Settler {
+pub(crate) struct Settler {
     topology: Arc<Topology>,
     /// The proposers of this node in the order of the shards, each with the task that writes its entries.
     proposers: Vec<(Proposer, JoinHandle<()>)>,
@@ -49,7 +49,7 @@ pub(super) struct Settler {
 
 impl Settler {
     /// Starts the proposers of all shards.
-    pub(super) fn start(topology: Arc<Topology>, workload: &Arc<Workload>) -> Arc<Self> {
+    pub(crate) fn start(topology: Arc<Topology>, workload: &Arc<Workload>) -> Arc<Self> {
         let Topology { host, shards, clock, metrics, .. } = &*topology;
         let now = Instant::now();
         let start = |shard| {
@@ -59,7 +59,7 @@ impl Settler {
         Arc::new(Self { topology, proposers })
     }
 
-    pub(super) fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.proposers.iter().for_each(|(_, task)| task.abort());
     }
 
@@ -68,7 +68,7 @@ impl Settler {
     }
 
     /// Applies outcomes of authenticated tokens of one shard, in order. Patient ones may wait on the leader.
-    pub(super) async fn settle(
+    pub(crate) async fn settle(
         &self,
         shard: ShardId,
         outcomes: Vec<proto::Outcome>,
@@ -167,20 +167,29 @@ fn settle_result(answer: &[u8], count: usize) -> SettleResult {
 }
 
 /// Answers other nodes' questions.
-pub(super) struct PeerAnswerer(pub(super) Weak<Router>);
+pub(crate) struct PeerAnswerer {
+    settler: Weak<Settler>,
+    counters: Weak<Counters>,
+}
+
+impl PeerAnswerer {
+    pub(crate) fn new(settler: &Arc<Settler>, counters: &Arc<Counters>) -> Self {
+        Self { settler: Arc::downgrade(settler), counters: Arc::downgrade(counters) }
+    }
+}
 
 impl Answerer for PeerAnswerer {
     fn answer(&self, from: NodeId, question: Bytes) -> BoxFuture<'static, Bytes> {
-        let router = self.0.upgrade();
+        let running = self.settler.upgrade().zip(self.counters.upgrade());
         let now = Instant::now();
         Box::pin(async move {
-            let result = match (router, v1::Question::decode(question).map(|asked| asked.question)) {
+            let result = match (running, v1::Question::decode(question).map(|asked| asked.question)) {
                 (None, _) => SettleResult::NotApplied("the node is stopping".into()),
-                (Some(router), Ok(Some(question::Question::Settle(settle)))) => {
-                    router.settler.settle_for_peer(settle, now).await
+                (Some((settler, _)), Ok(Some(question::Question::Settle(settle)))) => {
+                    settler.settle_for_peer(settle, now).await
                 }
-                (Some(router), Ok(Some(question::Question::Count(count)))) => {
-                    return router.counters.count_forwarded(count).await.encode_to_vec().into();
+                (Some((_, counters)), Ok(Some(question::Question::Count(count)))) => {
+                    return counters.count_forwarded(count).await.encode_to_vec().into();
                 }
                 (Some(_), _) => {
                     tracing::warn!(from, "another node sent a request that this version does not know");
@@ -200,15 +209,18 @@ impl Answerer for PeerAnswerer {
     }
 
     fn reads(&self, shard: ShardId) -> u64 {
-        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.opportunities())).unwrap_or_default()
+        self.settler
+            .upgrade()
+            .and_then(|settler| Some(settler.topology.shards.get(shard)?.opportunities()))
+            .unwrap_or_default()
     }
 
     fn tasks(&self, shard: ShardId) -> u64 {
-        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.steps())).unwrap_or_default()
+        self.settler.upgrade().and_then(|settler| Some(settler.topology.shards.get(shard)?.steps())).unwrap_or_default()
     }
 
     fn writes(&self, shard: ShardId) -> Option<u64> {
-        self.0.upgrade().and_then(|router| Some(router.topology.shards.get(shard)?.writes()))
+        self.settler.upgrade().and_then(|settler| Some(settler.topology.shards.get(shard)?.writes()))
     }
 }
 

@@ -4,9 +4,9 @@
 //! own cell and then asks the shard's leader. While the leader expects an allowance, the node repeats both steps until
 //! the deadline. It never repeats a call whose answer was lost, because that call may have taken a token.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
-use andante_actor::cell::{Cell, ClaimRefused, WaitingClaim, track_key};
+use andante_actor::cell::{ClaimRefused, WaitingClaim, track_key};
 use andante_api::v1::{self, ClaimStatus};
 use andante_base::feature;
 use andante_campaign::{
@@ -14,7 +14,7 @@ use andante_campaign::{
     guardrails::{listener_room, slate_placements},
     lift::Method,
     proto::{Kind, Outcome},
-    quote::{Quote, QuoteError, cluster_tag},
+    quote::Quote,
     score::Intent,
     token::{Origin, TRACK_MASK},
 };
@@ -22,8 +22,8 @@ use andante_cluster::{NodeId, env::Backoff};
 use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 
-use super::{Router, mint::Token, sampling::measures_lift};
-use crate::{counters::Fate, exchange::Carried, peer::v1 as peer};
+use super::{log_records::measures_lift, mint::Token};
+use crate::{exchange::Carried, forecast_counts::Fate, peer::v1 as peer, router::Router};
 
 /// The pause between two attempts. An allowance takes about one tick to arrive.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(40));
@@ -82,7 +82,7 @@ impl Router {
     }
 
     /// Claims authentic quotes, and writes each result to the quote's position. The request need not list their signed forms.
-    pub(super) async fn claim_open(
+    pub(crate) async fn claim_open(
         &self,
         request: &v1::ClaimRequest,
         mut open: Vec<Open<'_>>,
@@ -169,7 +169,7 @@ impl Router {
     }
 
     /// Makes one attempt for each quote that another node could not claim by itself.
-    pub(super) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
+    pub(crate) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
         let terms = Terms {
             hold_out: request.hold_out,
             measured: request.hold_out || request.measures_lift,
@@ -184,23 +184,6 @@ impl Router {
             Err(ClaimRefused::NotYet) => peer::Taken::default(),
         });
         answers.collect()
-    }
-
-    pub(super) fn open_quote<'a>(&self, quote: &'a [u8]) -> Result<Quote<'a>, ClaimStatus> {
-        let keys = self.keys.load();
-        let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
-        Quote::open(quote, &keys, cluster, self.topology.clock.now_ms()).map_err(|error| match error {
-            QuoteError::Invalid => ClaimStatus::InvalidQuote,
-            QuoteError::OtherCluster => ClaimStatus::OtherCluster,
-            QuoteError::KeyAhead => ClaimStatus::Unavailable,
-            QuoteError::Expired => ClaimStatus::Expired,
-        })
-    }
-
-    /// This node's cell of the campaign with the quote's name. It may belong to another incarnation.
-    pub(super) fn cell_of(&self, quote: &Quote) -> Option<Arc<Cell>> {
-        let shard = self.topology.shards.get(self.topology.host.shard_of(quote.campaign))?;
-        shard.cell(quote.campaign).or_else(|| self.topology.catalog.cell(shard.id, quote.campaign))
     }
 
     /// Makes one attempt with this node's cell.
@@ -292,7 +275,8 @@ impl Router {
         };
         let carried =
             Carried::add(&self.topology, quotes.iter().filter_map(|(_, quote)| self.cell_of(quote)), &mut call);
-        let mut response = self.take_at(node, call, deadline).await.ok();
+        let mut response =
+            self.shared_calls.take(&self.topology, self.feature_level(), node, call, deadline).await.ok();
         carried.apply(response.as_mut());
         let mut answers = response.unwrap_or_default().taken.into_iter();
         let attempt = |answer: Option<peer::Taken>| {

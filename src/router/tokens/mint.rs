@@ -1,34 +1,33 @@
 //! Turns a take into a signed token.
 
-use andante_actor::cell::{Cell, ScoreQuery, Taken};
+use andante_actor::cell::{Cell, ScoreQuery, TakeRefused, Taken};
 use andante_api::placement_id;
 use andante_base::feature;
 use andante_campaign::token::{Origin, TokenDetails, TokenFields};
 
-use super::Router;
-use crate::peer::v1 as peer;
+use crate::{peer::v1 as peer, router::Router};
 
 /// A token with its terms.
-pub(super) struct Token {
-    pub(super) bytes: Vec<u8>,
+pub(crate) struct Token {
+    pub(crate) bytes: Vec<u8>,
     /// The time until which it is billable for certain.
-    pub(super) expires_ms: u64,
-    pub(super) price_micros: u64,
+    pub(crate) expires_ms: u64,
+    pub(crate) price_micros: u64,
 }
 
 impl Token {
     /// The id of its placement.
-    pub(super) fn placement_id(&self) -> String {
+    pub(crate) fn placement_id(&self) -> String {
         placement_id::of_token(&self.bytes).unwrap_or_default()
     }
 
     /// The token in another node's answer, if it has one.
-    pub(super) fn from_peer(taken: peer::Taken) -> Option<Self> {
+    pub(crate) fn from_peer(taken: peer::Taken) -> Option<Self> {
         let peer::Taken { token, expires_ms, price_micros, .. } = taken;
         (!token.is_empty()).then_some(Self { bytes: token, expires_ms, price_micros })
     }
 
-    pub(super) fn for_peer(self) -> peer::Taken {
+    pub(crate) fn for_peer(self) -> peer::Taken {
         let Self { bytes, expires_ms, price_micros } = self;
         peer::Taken { token: bytes, expires_ms, price_micros, ..peer::Taken::default() }
     }
@@ -37,7 +36,7 @@ impl Token {
 impl Router {
     /// Mints the token of a take. `origin` has the surface, the arm, the track and the hold-out flag. `hold_ms` is the
     /// request's own hold time, or 0.
-    pub(super) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
+    pub(crate) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
         let expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
         // Version 1 has no hold-out flag, so a hold-out gets at least version 2. That is safe, because a hold-out comes
         // from a claim, and claims exist only in a cluster whose nodes can all read version 2.
@@ -64,5 +63,20 @@ impl Router {
             price_micros => price_micros,
         };
         Token { bytes, expires_ms, price_micros }
+    }
+
+    /// Takes one token from a cell of this node. A refusal is counted, unless the leader may still have a token.
+    pub(crate) fn take_token(
+        &self,
+        query: &ScoreQuery,
+        cell: &Cell,
+        origin: Origin,
+        hold_ms: u64,
+    ) -> Result<Token, TakeRefused> {
+        let taken = cell.take(query);
+        if taken.is_err_and(|refused| refused != TakeRefused::AtLeader) {
+            self.topology.metrics.takes_refused.inc();
+        }
+        Ok(self.mint(query, cell, taken?, origin, hold_ms))
     }
 }

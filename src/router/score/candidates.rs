@@ -6,7 +6,7 @@
 use andante_api::CANDIDATES_MAX;
 use andante_campaign::limits::RELEVANCE_MAX;
 
-use super::ScoreCall;
+use super::call::ScoreCall;
 
 /// The candidates of a valid request, in its order.
 pub(super) struct Candidates<'a> {

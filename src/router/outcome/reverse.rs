@@ -18,10 +18,8 @@ use futures::future::join_all;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{
-    Router,
-    outcome::{Group, outcome_of},
-};
+use super::report::{Group, outcome_of};
+use crate::router::Router;
 
 impl Router {
     /// Reverses the plays of a valid request. Returns one result for each token or placement id, in order.

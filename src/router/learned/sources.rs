@@ -9,14 +9,14 @@ use andante_campaign::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::learner::Learner;
+use super::learner::Learner;
 
 /// The most sources. A further one replaces the source that has been unused for longest.
 const SOURCES_MAX: usize = 1_024;
 
 /// What is typical for each source, as this node has seen it.
 #[derive(Default)]
-pub(super) struct Sources {
+pub(crate) struct Sources {
     scales: papaya::HashMap<u64, Source, KeyState>,
     /// Requests since the start.
     requests: AtomicU64,
@@ -34,7 +34,7 @@ fn source(surface: u64, model: &str) -> u64 {
 
 impl Sources {
     /// Learns from a request, and returns the typical relevance of its source.
-    pub(super) fn typical(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
+    pub(crate) fn typical(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
         let key = source(surface, model);
         let request = RequestLevel::of(relevances);
         let scales = self.scales.pin();
@@ -57,14 +57,14 @@ impl Sources {
     }
 
     /// Returns what [`Sources::typical`] would return, without learning anything.
-    pub(super) fn peek(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
+    pub(crate) fn peek(&self, surface: u64, model: &str, relevances: impl ExactSizeIterator<Item = f64>) -> f64 {
         let scale = self.scales.pin().get(&source(surface, model)).map(|source| source.scale.copy());
         scale.unwrap_or_default().learn(relevances)
     }
 
     /// A number that differs from request to request. It must not depend on the listener, because a score and the id of
     /// a decision reveal it.
-    pub(super) fn seed(&self, salt: u64) -> u64 {
+    pub(crate) fn seed(&self, salt: u64) -> u64 {
         chance(self.requests.fetch_add(1, Ordering::Relaxed), salt)
     }
 }

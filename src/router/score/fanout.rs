@@ -19,15 +19,16 @@ use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Duration, Instant};
 
 use super::{
-    Router,
-    mint::Token,
-    place::Placing,
+    local::Found,
     reply::Scored,
-    score::{Found, Scoring, offer},
+    scoring::{Scoring, offer},
+    winners::Placing,
 };
 use crate::{
     exchange::Carried,
     peer::{CallError, v1 as peer},
+    router::Router,
+    tokens::Token,
     topology::{Entry, Route, ShardSet, TrackEntries},
 };
 
@@ -318,7 +319,11 @@ impl<'a> FanOut<'a> {
         };
         let cells = offers.iter().filter_map(|offer| self.scoring.entry(offer)).map(|entry| entry.cell.clone());
         let carried = Carried::add(&self.router.topology, cells, &mut request);
-        let mut result = self.router.take_at(node, request, until).await;
+        let mut result = self
+            .router
+            .shared_calls
+            .take(&self.router.topology, self.router.feature_level(), node, request, until)
+            .await;
         carried.apply(result.as_mut().ok());
         (node, offers, result)
     }

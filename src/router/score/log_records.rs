@@ -1,11 +1,14 @@
-//! Makes the records of the decision log.
+//! Makes the decision log's records of score requests.
 
-use andante_api::v1::{self, BidRecord, ClaimRecord, DecisionReason, DecisionRecord};
+use andante_api::v1::{self, BidRecord, DecisionReason, DecisionRecord};
 use andante_campaign::score::Intent;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Router, decisions::Decided, odds::Odds, score::Scoring};
-use crate::decision_log::Record;
+use super::{explain::Decided, odds::Odds, scoring::Scoring};
+use crate::{
+    decision_log::Record,
+    router::Router,
+    tokens::{offer_id, placement_id},
+};
 
 impl Router {
     /// Logs a score request with its response.
@@ -68,47 +71,4 @@ impl Router {
         };
         self.decision_log.add(query.listener, Record::Decision(record));
     }
-
-    /// Logs the result of a claim, if its listener is sampled. An expired or damaged quote has no record.
-    pub(super) fn log_claim(&self, signed: &[u8], request: &v1::ClaimRequest, result: &v1::ClaimResult) {
-        let Some(quote) = self.open_quote(signed).ok().filter(|quote| self.decision_log.samples(quote.listener)) else {
-            return;
-        };
-        let (allowance, sequence) = self.token_numbers(result.placement.as_ref());
-        let record = ClaimRecord {
-            at_ms: self.topology.clock.now_ms(),
-            offer_id: offer_id(signed),
-            listener: String::new(),
-            campaign: self.cell_of(&quote).map(|cell| String::from(&*cell.view().settings.name)).unwrap_or_default(),
-            incarnation: quote.incarnation,
-            track_id: quote.track_id.into(),
-            status: result.status,
-            hold_out: request.hold_out,
-            allowance,
-            sequence,
-            placement_id: placement_id(result.placement.as_ref()),
-            measures_lift: measures_lift(request),
-            hold_out_share: request.hold_out_share,
-        };
-        self.decision_log.add(quote.listener, Record::Claim(record));
-    }
-
-    /// The allowance and the sequence number of a placement's token, or zeros.
-    fn token_numbers(&self, placement: Option<&v1::Placement>) -> (u32, u32) {
-        let token = placement.and_then(|placement| self.keys.load().open(&placement.token).ok());
-        token.map_or((0, 0), |token| (token.number, token.sequence))
-    }
-}
-
-/// Whether the placements of a claim count for lift.
-pub(super) fn measures_lift(request: &v1::ClaimRequest) -> bool {
-    request.hold_out || request.measures_lift || request.hold_out_share > 0.0
-}
-
-fn placement_id(placement: Option<&v1::Placement>) -> String {
-    placement.map(|placement| placement.placement_id.clone()).unwrap_or_default()
-}
-
-fn offer_id(quote: &[u8]) -> String {
-    format!("{:016x}", xxh3_64(quote))
 }

@@ -1,0 +1,5 @@
+//! Reports of outcomes, and reversals of billed plays.
+
+mod forecast_counts;
+mod report;
+mod reverse;

@@ -1,0 +1,157 @@
+//! Scores a request with this node's cells. It needs no await and no message, and no lock except a cell's own for an
+//! instant.
+
+use andante_actor::{
+    auction::Auction,
+    cell::{OptInAccess, ScoreQuery, track_key},
+};
+use andante_api::v1::MissingReason;
+use andante_base::feature;
+use andante_campaign::{guardrails::listener_room, merge::Offer, score::Intent, token::listener_hash};
+use andante_cluster::ShardId;
+use andante_machine::mutant;
+use tokio::time::Instant;
+
+use super::{
+    call::ScoreCall,
+    candidates::Candidates,
+    coverage::ShardCoverage,
+    reply::Scored,
+    runs::CACHED_CAMPAIGNS,
+    scoring::{Scoring, Surface, intent},
+    slate,
+    winners::Placing,
+};
+use crate::{
+    router::Router,
+    topology::{Route, Topology, TrackEntries},
+};
+
+/// The result of scoring on this node.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+pub(super) enum LocalScore<'a> {
+    /// The reply.
+    Complete(Scored<'a>),
+    /// Other nodes must be asked.
+    Partial(Box<(Scoring<'a, TrackEntries>, Found)>),
+}
+
+/// How far a request is.
+pub(super) enum Found {
+    /// The bids of this node. Other nodes score some of the shards.
+    Offers(Vec<Offer>),
+    /// The winners so far. Some of them need a token from their leader.
+    Winners(Box<Placing>),
+}
+
+impl Router {
+    /// Scores the campaigns of this node; the reply, if these are all.
+    pub(super) fn score_locally<'a>(&self, call: &'a ScoreCall, surface: Surface, deadline: Instant) -> LocalScore<'a> {
+        let request = &call.fields;
+        let in_time = Instant::now() < deadline;
+        let listener = listener_hash(&request.listener_id);
+        let candidates = Candidates::of(call);
+        let relevances = candidates.relevances.iter().copied();
+        let settings = &self.settings.load().settings;
+        let organic = slate::organic(request, &candidates.relevances);
+        let source = slate::source(request, surface.hash);
+        let limits = settings.limits(&request.surface, self.feature_level());
+        let explains = request.explain || self.decision_log.samples(listener);
+        let (terms, auction, opt_ins) = if organic.has_slate() {
+            let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
+            let mut auction = Auction::new(&organic, ceiling, settings.protect_rivals);
+            let is_exact = explains || request.dry_run || intent(request) == Intent::Preview;
+            auction.passes_out_of_reach = !is_exact && self.feature_level() >= feature::OUT_OF_REACH;
+            (auction.terms, Some(auction), opt_ins.into())
+        } else {
+            (self.unmeasured_terms(source, limits, intent(request), &candidates.relevances), None, OptInAccess::NoSlate)
+        };
+        let query = ScoreQuery {
+            typical_relevance: if request.dry_run {
+                self.sources.peek(surface.hash, &request.model, relevances)
+            } else {
+                self.sources.typical(surface.hash, &request.model, relevances)
+            },
+            skip_margin: settings.skip_margin,
+            opt_ins,
+            seed: self.sources.seed(self.seed_salt),
+            ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
+        };
+        let catalog = self.topology.catalog.pin();
+        let mut coverage = ShardCoverage::default();
+        for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
+            coverage.set_missing(shard, MissingReason::Catalog);
+        }
+        let mut lists = catalog.entries_of_each(candidates.tracks);
+        candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
+        let blocked_tracks = self.blocked.hashes();
+        let mut blocked = Vec::new();
+        if !blocked_tracks.is_empty() {
+            for (position, (list, track)) in lists.iter_mut().zip(candidates.tracks).enumerate() {
+                let entries = list.take_if(|_| blocked_tracks.contains(track)).filter(|_| explains);
+                blocked.extend(entries.map(|entries| (position, entries.clone())));
+            }
+        }
+        let mut skipped: Vec<u64> = request.skipped_track_ids.iter().map(track_key).collect();
+        skipped.sort_unstable();
+        let mut scoring = Scoring {
+            request,
+            query,
+            explains,
+            surface,
+            candidates,
+            organic,
+            auction,
+            terms,
+            skipped,
+            promoted_share: settings.promoted_share,
+            listener_room: listener_room(settings.listener_cap, request.promoted_recently),
+            lists,
+            needs_preload: self.topology.catalog.campaigns() > CACHED_CAMPAIGNS,
+            blocked,
+            owner_blocks: self.blocked.of_owners().clone(),
+            coverage,
+            refusals: Vec::new(),
+        };
+        let mut offers = Vec::new();
+        scoring.collect_bids(&mut offers, |coverage, shard| {
+            let route =
+                || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
+            coverage.is_local(shard, route)
+        });
+        if !scoring.coverage.remote().is_empty() {
+            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Offers(offers))));
+        }
+        let mut placing = Placing::new(&scoring, offers);
+        placing.take_here(self, &scoring, |_| false);
+        if placing.waits_for_leaders() {
+            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Winners(Box::new(placing)))));
+        }
+        placing.count_here(&scoring, |_| false);
+        LocalScore::Complete(self.scored(scoring, placing))
+    }
+
+    /// The node that scores a shard. Without a known leader this is the latest one, if it can be reached: its cells
+    /// still issue the tokens of their open allowances.
+    pub(super) fn route(&self, shard: ShardId, monotonic_ms: u64) -> Route {
+        match self.topology.shards.route(shard, self.topology.me, monotonic_ms) {
+            Route::NoLeader => {
+                let last = self.topology.shards.last_leader(shard).filter(|node| *node != self.topology.me);
+                last.filter(|node| self.topology.host.away(*node).is_none()).map_or(Route::NoLeader, Route::Remote)
+            }
+            known => known,
+        }
+    }
+
+    /// Whether this node can score any shard, by itself or through a leader that it can reach.
+    pub fn can_score(&self) -> bool {
+        let Topology { catalog, clock, host, shards, .. } = &*self.topology;
+        let stale = catalog.stale_shards();
+        let monotonic_ms = clock.monotonic_ms();
+        shards.iter().filter(|shard| !stale.has(shard.id)).any(|shard| match self.route(shard.id, monotonic_ms) {
+            Route::Local => true,
+            Route::Remote(node) => host.away(node).is_none() && !host.is_out_of_service(),
+            Route::NoLeader => false,
+        })
+    }
+}

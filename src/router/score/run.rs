@@ -1,0 +1,56 @@
+//! Takes a score request through its stages, on this node and on others.
+
+use andante_api::v1;
+use andante_base::feature;
+use andante_campaign::{score::Intent, token::surface_hash};
+use tokio::time::Instant;
+
+use super::{
+    call::ScoreCall,
+    candidates::Candidates,
+    local::LocalScore,
+    reply::Scored,
+    scoring::{Surface, intent},
+};
+use crate::router::Router;
+
+impl Router {
+    /// Scores the candidates of a valid request before `deadline`, and makes offers or takes tokens for the winners.
+    /// Always replies. The coverage names missing shards: all of them, if the deadline has passed already.
+    pub async fn score(&self, request: &v1::ScoreRequest, deadline: Instant) -> v1::ScoreResponse {
+        self.score_call(&request.into(), deadline).await
+    }
+
+    /// Like [`Router::score`], for a request as the handler decodes it.
+    pub async fn score_call(&self, call: &ScoreCall, deadline: Instant) -> v1::ScoreResponse {
+        self.score_everywhere(call, deadline).await.response
+    }
+
+    pub(super) async fn score_everywhere<'a>(&'a self, call: &'a ScoreCall, deadline: Instant) -> Scored<'a> {
+        let request = &call.fields;
+        let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
+        if intent(request) != Intent::Preview {
+            self.demand.count(&request.market);
+            match self.surfaces.known(surface.hash, deadline) {
+                Some(number) => surface.number = number,
+                None if self.feature_level() < feature::OFFERS => {}
+                None => {
+                    let promotes = || self.may_promote(call);
+                    surface.number = Box::pin(self.surfaces.assign(&request.surface, promotes, deadline)).await;
+                }
+            }
+        }
+        match self.score_locally(call, surface, deadline) {
+            LocalScore::Complete(scored) => scored,
+            // Boxed, so that requests without a remote part have small futures.
+            LocalScore::Partial(part) => Box::pin(self.score_remotely(part.0, part.1, deadline)).await,
+        }
+    }
+
+    /// Whether a campaign promotes one of the candidates, or the catalog cannot tell.
+    fn may_promote(&self, call: &ScoreCall) -> bool {
+        let catalog = self.topology.catalog.pin();
+        Candidates::of(call).tracks.iter().any(|track| catalog.entries(*track).is_some())
+            || self.topology.catalog.stale_shards().iter().next().is_some()
+    }
+}

@@ -1,0 +1,199 @@
+//! A score request in progress, and the bids of this node's cells for it.
+
+use std::sync::Arc;
+
+use andante_actor::{
+    auction::Auction,
+    cell::{Bid, BidTerms, Cell, ScoreQuery},
+};
+use andante_api::v1::{self, DecisionReason};
+use andante_base::blocked::OwnerBlocks;
+use andante_campaign::{
+    merge::{Offer, chance},
+    score::Intent,
+    slate::Organic,
+};
+use andante_cluster::ShardId;
+
+use super::{
+    candidates::Candidates,
+    coverage::ShardCoverage,
+    runs::{Run, Runs},
+};
+use crate::topology::{Entry, TrackEntries};
+
+/// A request's surface.
+#[derive(Clone, Copy)]
+pub(super) struct Surface {
+    pub(super) hash: u64,
+    /// The number that tokens record, or 0.
+    pub(super) number: u16,
+}
+
+/// A request in progress. `L` borrows the catalog's lists, or owns them once other nodes must be asked.
+pub(super) struct Scoring<'a, L> {
+    /// The request without its candidates.
+    pub(super) request: &'a v1::ScoreRequest,
+    pub(super) query: ScoreQuery,
+    /// Whether the reasons of all decisions are needed, for the caller or for the decision log.
+    pub(super) explains: bool,
+    pub(super) surface: Surface,
+    pub(super) candidates: Candidates<'a>,
+    pub(super) organic: Organic,
+    /// Present if the request says where its slate ends.
+    pub(super) auction: Option<Auction>,
+    pub(super) terms: BidTerms,
+    /// The sorted hashes of the tracks that the listener has skipped.
+    pub(super) skipped: Vec<u64>,
+    /// The cluster's promoted share, and how many more promoted tracks the listener may have.
+    pub(super) promoted_share: f64,
+    pub(super) listener_room: usize,
+    /// The campaigns of each candidate. A repeat or a blocked track has none.
+    pub(super) lists: Vec<Option<L>>,
+    /// Whether the node has more cells than stay in the processor's caches.
+    pub(super) needs_preload: bool,
+    /// With `explains`, the position and the campaigns of each blocked candidate.
+    pub(super) blocked: Vec<(usize, TrackEntries)>,
+    /// The blocks of single owners, if there are any.
+    pub(super) owner_blocks: Option<Arc<OwnerBlocks>>,
+    pub(super) coverage: ShardCoverage,
+    /// With `explains`, the candidate, the campaign and the reason of each bid that a cell did not make.
+    pub(super) refusals: Vec<(u32, u64, DecisionReason)>,
+}
+
+impl<L: AsRef<[Entry]>> Scoring<'_, L> {
+    /// The campaigns of a candidate.
+    pub(super) fn entries(&self, candidate: usize) -> &[Entry] {
+        self.lists.get(candidate).and_then(Option::as_ref).map_or(&[], AsRef::as_ref)
+    }
+
+    /// The campaign behind an offer.
+    pub(super) fn entry(&self, offer: &Offer) -> Option<&Entry> {
+        self.entries(offer.candidate as usize).get(offer.place as usize)
+    }
+
+    /// The score that the reply shows for a bid of this campaign. Without a slate, bids compete before the ceiling applies.
+    pub(super) fn shown_score(&self, cell: &Cell, score: f64) -> f64 {
+        if self.terms.has_slate || self.terms == BidTerms::OPEN {
+            score
+        } else {
+            score.min(cell.view().ceiling(self.terms))
+        }
+    }
+
+    /// Appends the bids of this node's cells in the shards that `is_local` accepts. The auction keeps those of opt-ins.
+    pub(super) fn collect_bids(
+        &mut self,
+        offers: &mut Vec<Offer>,
+        mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
+    ) {
+        let query = &self.query;
+        let is_dry_run = self.request.dry_run;
+        let mut runs = Runs::of(&self.lists, self.needs_preload);
+        offers.reserve(runs.bids());
+        self.auction.iter_mut().for_each(|auction| auction.bids.reserve(runs.bids()));
+        while let Some(Run { candidate: i, first_place, entries }) = runs.next(|candidate, cell| {
+            self.auction.as_ref().is_none_or(|auction| auction.reads(cell, self.candidates.relevances[candidate]))
+        }) {
+            let track = self.candidates.tracks[i];
+            let relevance = self.candidates.relevances[i];
+            let excluded = self.why_excluded(i);
+            let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
+            for (place, entry) in
+                (first_place..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
+            {
+                let bid = match (excluded, &mut self.auction) {
+                    _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
+                        Err(DecisionReason::TrackBlocked)
+                    }
+                    (Some(DecisionReason::Organic), _) => Err(entry.cell.pass_organic(query, track, is_dry_run)),
+                    (Some(reason), _) => Err(reason),
+                    (None, Some(auction)) => {
+                        auction.bid(query, &entry.cell, (i as u32, place), (track, relevance), is_dry_run)
+                    }
+                    (None, None) => entry
+                        .cell
+                        .bid_without_slate(query, self.terms, (track, relevance), is_dry_run)
+                        .map(|bid| Some(offer(query, (i as u32, place), entry.key(), bid))),
+                };
+                match bid {
+                    Ok(offer) => offers.extend(offer),
+                    Err(reason) if self.explains => self.refusals.push((i as u32, entry.key(), reason)),
+                    Err(_) => {}
+                }
+            }
+        }
+    }
+
+    /// Why no campaign may promote a candidate in this request.
+    #[inline]
+    pub(super) fn why_excluded(&self, candidate: usize) -> Option<DecisionReason> {
+        if self.listener_room == 0 {
+            Some(DecisionReason::ListenerCap)
+        } else if self.organic.contains(candidate as u32, self.candidates.relevances[candidate]) {
+            Some(DecisionReason::Organic)
+        } else {
+            self.skipped.binary_search(&self.candidates.tracks[candidate]).ok().map(|_| DecisionReason::Skipped)
+        }
+    }
+}
+
+impl<'a> Scoring<'a, &TrackEntries> {
+    /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
+    pub(super) fn into_owned(self) -> Scoring<'a, TrackEntries> {
+        let Self {
+            request,
+            query,
+            explains,
+            surface,
+            candidates,
+            organic,
+            auction,
+            terms,
+            skipped,
+            promoted_share,
+            listener_room,
+            lists,
+            needs_preload,
+            blocked,
+            owner_blocks,
+            coverage,
+            refusals,
+        } = self;
+        let lists = lists.into_iter().map(|list| list.cloned()).collect();
+        Scoring {
+            request,
+            query,
+            explains,
+            surface,
+            candidates,
+            organic,
+            auction,
+            terms,
+            skipped,
+            promoted_share,
+            listener_room,
+            lists,
+            needs_preload,
+            blocked,
+            owner_blocks,
+            coverage,
+            refusals,
+        }
+    }
+}
+
+/// What a valid request asks for.
+pub(super) fn intent(request: &v1::ScoreRequest) -> Intent {
+    match request.slots {
+        _ if request.offers => Intent::Offers,
+        0 => Intent::Preview,
+        _ => Intent::Slots,
+    }
+}
+
+/// The offer of the campaign that has this place among those of the candidate at this position.
+pub(super) fn offer(query: &ScoreQuery, (candidate, place): (u32, u32), campaign: u64, bid: Bid) -> Offer {
+    let Bid { score, price_micros } = bid;
+    Offer { candidate, place, campaign, score, price_micros, chance: chance(query.seed, campaign) }
+}

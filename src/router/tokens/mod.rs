@@ -1,0 +1,12 @@
+//! Issues tokens, for this node's requests and for those of other nodes.
+
+mod claim;
+mod for_peers;
+mod log_records;
+mod mint;
+mod quotes;
+
+pub(crate) use self::{
+    log_records::{offer_id, placement_id},
+    mint::Token,
+};
