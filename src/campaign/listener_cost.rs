@@ -19,7 +19,7 @@ pub use self::usage::Usage;
 use crate::{
     limits::BOOST_CAP_DEFAULT,
     opt_in::{Allotment, OptInSlate, OptInTerms},
-    slate::Exposure,
+    slate::Displacement,
 };
 
 /// The default limit on the displaced share.
@@ -101,7 +101,7 @@ pub struct SlateCost {
     /// The part that opt-ins had in it.
     pub opt_ins: OptInSlate,
     /// What became of its unprotected tracks.
-    pub exposure: Exposure,
+    pub displacement: Displacement,
     /// If the caller chooses among offers, what it reports about its earlier ones.
     pub usage: Option<Usage>,
 }
@@ -199,7 +199,7 @@ impl CostMeter {
     pub fn observe(&mut self, mut slate: SlateCost, monotonic_ms: u64) -> f64 {
         let mut played_share = 1.0;
         if let Some(reported) = slate.usage {
-            self.usage.add(reported, slate.exposure.displaced.into());
+            self.usage.add(reported, slate.displacement.displaced.into());
             played_share = self.usage.played_share();
             slate.cost *= self.usage.cost_factor();
             slate.opt_ins.cost *= self.usage.cost_factor();
@@ -208,8 +208,8 @@ impl CostMeter {
             slates: 1.0,
             cost: slate.cost,
             opt_in_cost: slate.opt_ins.cost,
-            tracks: slate.exposure.tracks.into(),
-            displaced: f64::from(slate.exposure.displaced) * played_share,
+            tracks: slate.displacement.tracks.into(),
+            displaced: f64::from(slate.displacement.displaced) * played_share,
         };
         self.recent = self.recent.joined(Recent::kept(monotonic_ms.saturating_sub(self.at_ms)), latest);
         self.at_ms = self.at_ms.max(monotonic_ms);
@@ -305,14 +305,14 @@ mod tests {
     fn the_displaced_share_meets_its_limit_even_if_few_slates_have_an_unprotected_track() {
         for exposed_every in [1, 3, 50] {
             let mut meter = CostMeter::default();
-            let mut all = Exposure::default();
+            let mut all = Displacement::default();
             for slate in 0..3_000 * exposed_every {
                 let ceiling = meter.ceiling(Some(Limits { cost: 0.01, displaced_share: 0.25 })).boost;
                 let tracks = u32::from(slate % exposed_every == 0);
                 let displaced = tracks * u32::from((chance(slate, 1) as f64 / 2f64.powi(64)) < ceiling);
-                let exposure = Exposure { tracks, displaced, displaced_by_paid: displaced };
+                let displacement = Displacement { tracks, displaced, displaced_by_paid: displaced };
                 let cost = 0.001 * f64::from(displaced);
-                meter.observe(SlateCost { cost, is_lowered: true, exposure, ..SlateCost::default() }, slate);
+                meter.observe(SlateCost { cost, is_lowered: true, displacement, ..SlateCost::default() }, slate);
                 all.tracks += tracks;
                 all.displaced += displaced;
             }
@@ -342,8 +342,8 @@ mod tests {
     #[test]
     fn one_wrong_report_hardly_changes_the_cost() {
         let mut meter = CostMeter::default();
-        let exposure = Exposure { tracks: 10, displaced: 1, displaced_by_paid: 1 };
-        let slate = |usage| SlateCost { cost: 0.02, exposure, usage: Some(usage), ..SlateCost::default() };
+        let displacement = Displacement { tracks: 10, displaced: 1, displaced_by_paid: 1 };
+        let slate = |usage| SlateCost { cost: 0.02, displacement, usage: Some(usage), ..SlateCost::default() };
         (0..2_000).for_each(|_| _ = meter.observe(slate(Usage::default()), 0));
         let cost = meter.observe(slate(Usage { offers: 4e9, offered_cost: 1e9, ..Usage::default() }), 0);
         assert!((0.018..0.02).contains(&cost), "{cost}");

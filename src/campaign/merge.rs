@@ -1,14 +1,14 @@
-//! Merges what campaigns offer for the candidates of one request and picks the winners. Pure and deterministic.
+//! Merges what campaigns bid for the candidates of one request and picks the winners. Pure and deterministic.
 
 use std::{cmp::Ordering, iter::successors};
 
-/// A campaign's offer for a candidate.
+/// A campaign's bid for a candidate.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Offer {
+pub struct Bid {
     /// Position of the candidate in the request.
     pub candidate: u32,
     /// Position of the campaign among the candidate's campaigns. Only the caller reads it.
-    pub place: u32,
+    pub entry: u32,
     /// Campaign's key.
     pub campaign: u64,
     /// Promotion score, above 0.
@@ -28,22 +28,22 @@ pub fn chance(seed: u64, campaign: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-impl Offer {
+impl Bid {
     /// Who gets a candidate that several campaigns promote: the dearest, then whom chance prefers. Their scores say how
     /// far each is behind its plan: the one that is ahead would get all, and none after that, by turns.
-    pub(crate) fn prevails(&self, other: &Offer) -> Ordering {
+    pub(crate) fn prevails(&self, other: &Bid) -> Ordering {
         let by_chance = self.chance.cmp(&other.chance).then(self.campaign.cmp(&other.campaign));
         other.price_micros.cmp(&self.price_micros).then(by_chance)
     }
 }
 
-/// The offer with the highest score per candidate, in the order of the request; `None` where there is no offer.
-pub fn best_per_candidate(candidates: usize, offers: &[Offer]) -> Vec<Option<Offer>> {
-    let mut best: Vec<Option<Offer>> = vec![None; candidates];
-    for offer in offers {
-        let Some(best) = best.get_mut(offer.candidate as usize) else { continue };
-        if best.is_none_or(|b| b.score.total_cmp(&offer.score).then(offer.prevails(&b)).is_lt()) {
-            *best = Some(*offer);
+/// The bid with the highest score per candidate, in the order of the request; `None` where there is no bid.
+pub fn best_per_candidate(candidates: usize, bids: &[Bid]) -> Vec<Option<Bid>> {
+    let mut best: Vec<Option<Bid>> = vec![None; candidates];
+    for bid in bids {
+        let Some(best) = best.get_mut(bid.candidate as usize) else { continue };
+        if best.is_none_or(|b| b.score.total_cmp(&bid.score).then(bid.prevails(&b)).is_lt()) {
+            *best = Some(*bid);
         }
     }
     best
@@ -52,51 +52,51 @@ pub fn best_per_candidate(candidates: usize, offers: &[Offer]) -> Vec<Option<Off
 /// Picks winners round by round: the caller takes tokens for a round's winners, reports refused takes, and gets the
 /// next round, until there are no more winners.
 ///
-/// A track can have thousands of campaigns, so the offers stay in their order. Those of a candidate are sorted only after
+/// A track can have thousands of campaigns, so the bids stay in their order. Those of a candidate are sorted only after
 /// its best one was refused.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// An offer that has won gets a score of 0 here.
-    offers: Vec<Offer>,
-    /// For each offer, the position of the previous one for the same candidate.
+    /// A bid that has won gets a score of 0 here.
+    bids: Vec<Bid>,
+    /// For each bid, the position of the previous one for the same candidate.
     previous: Vec<Option<u32>>,
-    /// The candidates with offers, by their highest score.
+    /// The candidates with bids, by their highest score.
     queues: Vec<Queue>,
     /// What the winner of each candidate pays, micros; `None`: it has no winner.
     winners: Vec<Option<u64>>,
     free: usize,
 }
 
-/// The offers for one candidate, as positions among all offers.
+/// The bids for one candidate, as positions among all bids.
 #[derive(Clone, Debug)]
 struct Queue {
     candidate: u32,
     highest_score: f64,
-    /// An offer with a lower score comes last.
+    /// A bid with a lower score comes last.
     weak_below: f64,
-    /// Its last offer, from which [`Selection::previous`] leads to the others.
+    /// Its last bid, from which [`Selection::previous`] leads to the others.
     last: u32,
-    /// The offer that wins first, until it has won.
+    /// The bid that wins first, until it has won.
     best: Option<u32>,
-    /// The other offers once they are needed, with the next winner at the end.
+    /// The other bids once they are needed, with the next winner at the end.
     others: Option<Vec<u32>>,
 }
 
 impl Queue {
-    fn order(&self, a: &Offer, b: &Offer) -> Ordering {
+    fn order(&self, a: &Bid, b: &Bid) -> Ordering {
         (a.score < self.weak_below).cmp(&(b.score < self.weak_below)).then_with(|| a.prevails(b))
     }
 
-    /// Removes the offer that gets the candidate next.
-    fn pop(&mut self, offers: &mut [Offer], previous: &[Option<u32>]) -> Option<Offer> {
+    /// Removes the bid that gets the candidate next.
+    fn pop(&mut self, bids: &mut [Bid], previous: &[Option<u32>]) -> Option<Bid> {
         if self.best.is_none() && self.others.is_none() {
             let all = successors(Some(self.last), |at| previous[*at as usize]);
-            let mut others: Vec<u32> = all.filter(|at| offers[*at as usize].score > 0.0).collect();
-            others.sort_unstable_by(|a, b| self.order(&offers[*b as usize], &offers[*a as usize]));
+            let mut others: Vec<u32> = all.filter(|at| bids[*at as usize].score > 0.0).collect();
+            others.sort_unstable_by(|a, b| self.order(&bids[*b as usize], &bids[*a as usize]));
             self.others = Some(others);
         }
-        let next = &mut offers[self.best.take().or_else(|| self.others.as_mut()?.pop())? as usize];
-        Some(std::mem::replace(next, Offer { score: 0.0, ..*next }))
+        let next = &mut bids[self.best.take().or_else(|| self.others.as_mut()?.pop())? as usize];
+        Some(std::mem::replace(next, Bid { score: 0.0, ..*next }))
     }
 }
 
@@ -105,25 +105,25 @@ impl Selection {
     pub const WEAK_SHARE: f64 = 0.5;
 
     /// For a request with this number of candidates and at most `max_placements` winners
-    /// (see [`super::guardrails::max_placements`]). Offers without a positive score are ignored.
-    pub fn new(candidates: usize, offers: Vec<Offer>, max_placements: usize) -> Self {
-        Self::ranked(candidates, offers, max_placements, 0.0)
+    /// (see [`super::guardrails::max_placements`]). Bids without a positive score are ignored.
+    pub fn new(candidates: usize, bids: Vec<Bid>, max_placements: usize) -> Self {
+        Self::ranked(candidates, bids, max_placements, 0.0)
     }
 
     /// Like [`Selection::new`], for winners that a ranker sees with their own scores. A bid with less than half of its
     /// candidate's highest score comes last. A high price with a useless lift would otherwise block the track.
-    pub fn for_ranker(candidates: usize, offers: Vec<Offer>, max_offers: usize) -> Self {
-        Self::ranked(candidates, offers, max_offers, Self::WEAK_SHARE)
+    pub fn for_ranker(candidates: usize, bids: Vec<Bid>, max_offers: usize) -> Self {
+        Self::ranked(candidates, bids, max_offers, Self::WEAK_SHARE)
     }
 
-    fn ranked(candidates: usize, mut offers: Vec<Offer>, max_placements: usize, weak_share: f64) -> Self {
-        offers.retain(|o| o.score > 0.0 && (o.candidate as usize) < candidates);
-        let mut queues: Vec<Queue> = Vec::with_capacity(offers.len().min(candidates));
+    fn ranked(candidates: usize, mut bids: Vec<Bid>, max_placements: usize, weak_share: f64) -> Self {
+        bids.retain(|o| o.score > 0.0 && (o.candidate as usize) < candidates);
+        let mut queues: Vec<Queue> = Vec::with_capacity(bids.len().min(candidates));
         let mut queue_of = vec![None; candidates];
-        let mut previous = Vec::with_capacity(offers.len());
-        for (at, &Offer { candidate, score, .. }) in (0..).zip(&offers) {
-            let place: u32 = *queue_of[candidate as usize].get_or_insert(queues.len() as u32);
-            if let Some(queue) = queues.get_mut(place as usize) {
+        let mut previous = Vec::with_capacity(bids.len());
+        for (at, &Bid { candidate, score, .. }) in (0..).zip(&bids) {
+            let entry: u32 = *queue_of[candidate as usize].get_or_insert(queues.len() as u32);
+            if let Some(queue) = queues.get_mut(entry as usize) {
                 queue.highest_score = queue.highest_score.max(score);
                 previous.push(Some(std::mem::replace(&mut queue.last, at)));
             } else {
@@ -139,19 +139,19 @@ impl Selection {
             }
         }
         queues.iter_mut().for_each(|queue| queue.weak_below = weak_share * queue.highest_score);
-        for (at, offer) in (0..).zip(&offers) {
-            let queue = &mut queues[queue_of[offer.candidate as usize].expect("it has this offer") as usize];
-            if queue.best.is_none_or(|best| queue.order(offer, &offers[best as usize]).is_lt()) {
+        for (at, bid) in (0..).zip(&bids) {
+            let queue = &mut queues[queue_of[bid.candidate as usize].expect("it has this bid") as usize];
+            if queue.best.is_none_or(|best| queue.order(bid, &bids[best as usize]).is_lt()) {
                 queue.best = Some(at);
             }
         }
         queues.sort_unstable_by(|a, b| b.highest_score.total_cmp(&a.highest_score).then(a.candidate.cmp(&b.candidate)));
-        Selection { offers, previous, queues, winners: vec![None; candidates], free: max_placements.min(candidates) }
+        Selection { bids, previous, queues, winners: vec![None; candidates], free: max_placements.min(candidates) }
     }
 
-    /// The best offers for the free slots, highest first, at most one per candidate. Each counts as a winner unless
+    /// The best bids for the free slots, highest first, at most one per candidate. Each counts as a winner unless
     /// refused. Empty: the selection is complete.
-    pub fn winners(&mut self) -> Vec<Offer> {
+    pub fn winners(&mut self) -> Vec<Bid> {
         let mut winners = Vec::with_capacity(self.free.min(self.queues.len()));
         for queue in &mut self.queues {
             if self.free == 0 {
@@ -159,37 +159,37 @@ impl Selection {
             }
             let winner = &mut self.winners[queue.candidate as usize];
             if winner.is_none()
-                && let Some(offer) = queue.pop(&mut self.offers, &self.previous)
+                && let Some(bid) = queue.pop(&mut self.bids, &self.previous)
             {
-                *winner = Some(offer.price_micros);
+                *winner = Some(bid.price_micros);
                 self.free -= 1;
-                winners.push(offer);
+                winners.push(bid);
             }
         }
         winners
     }
 
     /// A winner's take was refused: its candidate and its slot are free for the next best.
-    pub fn refuse(&mut self, offer: &Offer) {
-        if self.winners[offer.candidate as usize].take().is_some() {
+    pub fn refuse(&mut self, bid: &Bid) {
+        if self.winners[bid.candidate as usize].take().is_some() {
             self.free += 1;
         }
     }
 
     /// Whether a loser lost its candidate to a campaign that pays as much or more.
-    pub fn is_shared(&self, loser: &Offer) -> bool {
+    pub fn is_shared(&self, loser: &Bid) -> bool {
         self.winners[loser.candidate as usize].is_some_and(|price_micros| price_micros >= loser.price_micros)
     }
 
     /// Whether another campaign has won a loser's candidate.
-    pub fn is_taken(&self, loser: &Offer) -> bool {
+    pub fn is_taken(&self, loser: &Bid) -> bool {
         self.winners[loser.candidate as usize].is_some()
     }
 
-    /// Offers that are not winners and were not refused: they lost to others or found no slot. They come in the order
+    /// Bids that are not winners and were not refused: they lost to others or found no slot. They come in the order
     /// in which they were given.
-    pub fn losers(&self) -> impl Iterator<Item = &Offer> {
-        self.offers.iter().filter(|offer| offer.score > 0.0)
+    pub fn losers(&self) -> impl Iterator<Item = &Bid> {
+        self.bids.iter().filter(|bid| bid.score > 0.0)
     }
 }
 
@@ -200,22 +200,22 @@ mod tests {
     use super::*;
 
     /// Chance prefers higher scores here, so that they decide alone.
-    fn offer(candidate: u32, campaign: u64, score: f64) -> Offer {
-        Offer { candidate, place: 0, campaign, score, price_micros: 5, chance: u64::MAX - (score * 1e6) as u64 }
+    fn bid(candidate: u32, campaign: u64, score: f64) -> Bid {
+        Bid { candidate, entry: 0, campaign, score, price_micros: 5, chance: u64::MAX - (score * 1e6) as u64 }
     }
 
     #[test]
     fn a_shared_candidate_goes_to_the_dearest_campaign_then_by_chance() {
-        let dear = Offer { price_micros: 6, ..offer(0, 1, 0.1) };
-        let mut selection = Selection::new(1, vec![offer(0, 2, 0.9), dear, offer(0, 3, 0.9)], 1);
+        let dear = Bid { price_micros: 6, ..bid(0, 1, 0.1) };
+        let mut selection = Selection::new(1, vec![bid(0, 2, 0.9), dear, bid(0, 3, 0.9)], 1);
         assert_eq!(selection.winners(), vec![dear]);
         assert!(selection.losers().all(|loser| selection.is_shared(loser)));
 
         let wins = |campaign| {
             let contest = |seed: u64| {
-                let offers = [(1, 0.1), (2, 0.9)]
-                    .map(|(key, score)| Offer { chance: chance(seed, key), ..offer(0, key, score) });
-                Selection::new(1, offers.to_vec(), 1).winners()[0].campaign
+                let bids =
+                    [(1, 0.1), (2, 0.9)].map(|(key, score)| Bid { chance: chance(seed, key), ..bid(0, key, score) });
+                Selection::new(1, bids.to_vec(), 1).winners()[0].campaign
             };
             (0..10_000).filter(|seed| contest(*seed) == campaign).count()
         };
@@ -224,10 +224,10 @@ mod tests {
 
     #[test]
     fn a_shared_candidate_competes_for_slots_with_its_highest_score() {
-        let cheap = Offer { price_micros: 4, ..offer(0, 1, 0.9) };
-        let offers = vec![cheap, offer(0, 2, 0.2), offer(1, 3, 0.5)];
-        let mut selection = Selection::new(2, offers, 1);
-        assert_eq!(selection.winners(), vec![offer(0, 2, 0.2)]);
+        let cheap = Bid { price_micros: 4, ..bid(0, 1, 0.9) };
+        let bids = vec![cheap, bid(0, 2, 0.2), bid(1, 3, 0.5)];
+        let mut selection = Selection::new(2, bids, 1);
+        assert_eq!(selection.winners(), vec![bid(0, 2, 0.2)]);
         let shared: Vec<bool> = selection.losers().map(|loser| selection.is_shared(loser)).collect();
         assert_eq!(shared, [true, false], "the other one found no slot");
     }
@@ -235,8 +235,8 @@ mod tests {
     #[test]
     fn a_high_price_gets_the_offer_only_with_at_least_half_of_the_highest_score() {
         for (score, winner) in [(0.3, 1), (0.29, 2)] {
-            let offers = vec![Offer { price_micros: 6, ..offer(0, 1, score) }, offer(0, 2, 0.6)];
-            let mut selection = Selection::for_ranker(1, offers, 1);
+            let bids = vec![Bid { price_micros: 6, ..bid(0, 1, score) }, bid(0, 2, 0.6)];
+            let mut selection = Selection::for_ranker(1, bids, 1);
             assert_eq!(selection.winners()[0].campaign, winner);
             assert!(selection.is_taken(selection.losers().next().expect("one loses")));
         }
@@ -244,59 +244,59 @@ mod tests {
 
     #[test]
     fn winners_are_the_best_offers_one_per_candidate() {
-        let offers = vec![offer(0, 1, 0.5), offer(0, 2, 0.6), offer(1, 1, 0.9), offer(2, 3, 0.1), offer(3, 1, 0.0)];
-        let mut selection = Selection::new(4, offers.clone(), 2);
-        assert_eq!(selection.winners(), vec![offer(1, 1, 0.9), offer(0, 2, 0.6)]);
+        let bids = vec![bid(0, 1, 0.5), bid(0, 2, 0.6), bid(1, 1, 0.9), bid(2, 3, 0.1), bid(3, 1, 0.0)];
+        let mut selection = Selection::new(4, bids.clone(), 2);
+        assert_eq!(selection.winners(), vec![bid(1, 1, 0.9), bid(0, 2, 0.6)]);
         assert_eq!(selection.winners(), vec![]);
-        assert_eq!(Vec::from_iter(selection.losers().copied()), [offer(0, 1, 0.5), offer(2, 3, 0.1)]);
-        let best = best_per_candidate(5, &offers);
-        assert_eq!(best[0], Some(offer(0, 2, 0.6)));
+        assert_eq!(Vec::from_iter(selection.losers().copied()), [bid(0, 1, 0.5), bid(2, 3, 0.1)]);
+        let best = best_per_candidate(5, &bids);
+        assert_eq!(best[0], Some(bid(0, 2, 0.6)));
         assert_eq!(best[4], None);
     }
 
     #[test]
     fn a_refused_take_falls_to_the_next_best_even_for_the_same_candidate() {
-        let offers = vec![offer(0, 1, 0.9), offer(0, 2, 0.8), offer(1, 3, 0.7), offer(2, 4, 0.6)];
-        let mut selection = Selection::new(3, offers, 2);
+        let bids = vec![bid(0, 1, 0.9), bid(0, 2, 0.8), bid(1, 3, 0.7), bid(2, 4, 0.6)];
+        let mut selection = Selection::new(3, bids, 2);
         let first = selection.winners();
-        assert_eq!(first, vec![offer(0, 1, 0.9), offer(1, 3, 0.7)]);
+        assert_eq!(first, vec![bid(0, 1, 0.9), bid(1, 3, 0.7)]);
         selection.refuse(&first[0]);
-        assert_eq!(selection.winners(), vec![offer(0, 2, 0.8)]);
-        selection.refuse(&offer(0, 2, 0.8));
-        assert_eq!(selection.winners(), vec![offer(2, 4, 0.6)]);
+        assert_eq!(selection.winners(), vec![bid(0, 2, 0.8)]);
+        selection.refuse(&bid(0, 2, 0.8));
+        assert_eq!(selection.winners(), vec![bid(2, 4, 0.6)]);
         assert_eq!(selection.winners(), vec![]);
         assert_eq!(selection.losers().count(), 0);
     }
 
     #[test]
     fn full_ties_go_to_the_earlier_candidate_then_to_the_smaller_key() {
-        let offers = vec![offer(1, 1, 0.5), offer(0, 9, 0.5), offer(0, 2, 0.5)];
-        assert_eq!(Selection::new(2, offers, 2).winners(), vec![offer(0, 2, 0.5), offer(1, 1, 0.5)]);
+        let bids = vec![bid(1, 1, 0.5), bid(0, 9, 0.5), bid(0, 2, 0.5)];
+        assert_eq!(Selection::new(2, bids, 2).winners(), vec![bid(0, 2, 0.5), bid(1, 1, 0.5)]);
     }
 
     #[test]
     fn offers_for_unknown_candidates_are_ignored() {
-        let offers = vec![offer(5, 1, 0.5)];
-        assert_eq!(best_per_candidate(2, &offers), vec![None, None]);
-        assert_eq!(Selection::new(2, offers, 2).winners(), vec![]);
+        let bids = vec![bid(5, 1, 0.5)];
+        assert_eq!(best_per_candidate(2, &bids), vec![None, None]);
+        assert_eq!(Selection::new(2, bids, 2).winners(), vec![]);
     }
 
-    fn offers() -> impl Strategy<Value = Vec<Offer>> {
-        let one = (0u32..8, 0u64..6, 0u8..5).prop_map(|(c, k, s)| offer(c, k, f64::from(s) / 4.0));
-        prop::collection::vec(one, 0..40).prop_map(|mut offers| {
-            // A campaign makes one offer per candidate.
-            offers.sort_by_key(|o| (o.candidate, o.campaign));
-            offers.dedup_by_key(|o| (o.candidate, o.campaign));
-            offers
+    fn bids() -> impl Strategy<Value = Vec<Bid>> {
+        let one = (0u32..8, 0u64..6, 0u8..5).prop_map(|(c, k, s)| bid(c, k, f64::from(s) / 4.0));
+        prop::collection::vec(one, 0..40).prop_map(|mut bids| {
+            // A campaign makes one bid per candidate.
+            bids.sort_by_key(|o| (o.candidate, o.campaign));
+            bids.dedup_by_key(|o| (o.candidate, o.campaign));
+            bids
         })
     }
 
     proptest! {
         #[test]
-        fn the_offers_of_a_candidate_win_in_their_order_while_takes_are_refused(offers in offers()) {
-            let mut rivals: Vec<Offer> = offers.into_iter().filter(|o| o.candidate == 0 && o.score > 0.0).collect();
+        fn the_offers_of_a_candidate_win_in_their_order_while_takes_are_refused(bids in bids()) {
+            let mut rivals: Vec<Bid> = bids.into_iter().filter(|o| o.candidate == 0 && o.score > 0.0).collect();
             let mut selection = Selection::new(1, rivals.clone(), 1);
-            rivals.sort_by(Offer::prevails);
+            rivals.sort_by(Bid::prevails);
             for rival in rivals {
                 prop_assert_eq!(selection.winners(), [rival]);
                 selection.refuse(&rival);
@@ -305,19 +305,19 @@ mod tests {
         }
 
         #[test]
-        fn the_order_of_the_answers_does_not_matter(offers in offers(), slots in 0usize..10, turn in 0usize..40) {
-            let mut turned = offers.clone();
-            turned.rotate_left(turn.min(offers.len()));
-            prop_assert_eq!(best_per_candidate(8, &offers), best_per_candidate(8, &turned));
-            prop_assert_eq!(Selection::new(8, offers, slots).winners(), Selection::new(8, turned, slots).winners());
+        fn the_order_of_the_answers_does_not_matter(bids in bids(), slots in 0usize..10, turn in 0usize..40) {
+            let mut turned = bids.clone();
+            turned.rotate_left(turn.min(bids.len()));
+            prop_assert_eq!(best_per_candidate(8, &bids), best_per_candidate(8, &turned));
+            prop_assert_eq!(Selection::new(8, bids, slots).winners(), Selection::new(8, turned, slots).winners());
         }
 
         #[test]
         fn placements_stay_within_the_slots_and_leave_no_better_offer_out(
-            offers in offers(), slots in 0usize..10, refusals in prop::collection::vec(any::<bool>(), 40),
+            bids in bids(), slots in 0usize..10, refusals in prop::collection::vec(any::<bool>(), 40),
         ) {
-            let mut selection = Selection::new(8, offers.clone(), slots);
-            let (mut placed, mut refused, mut asked): (Vec<Offer>, Vec<Offer>, usize) = Default::default();
+            let mut selection = Selection::new(8, bids.clone(), slots);
+            let (mut placed, mut refused, mut asked): (Vec<Bid>, Vec<Bid>, usize) = Default::default();
             loop {
                 let winners = selection.winners();
                 if winners.is_empty() {
@@ -338,13 +338,13 @@ mod tests {
             candidates.sort_unstable();
             candidates.dedup();
             prop_assert_eq!(candidates.len(), placed.len());
-            // Each offer was placed, refused, useless, or lost to what was asked for before it.
-            for offer in offers.iter().filter(|o| o.score > 0.0 && !placed.contains(o) && !refused.contains(o)) {
-                let taken = placed.iter().any(|p| p.candidate == offer.candidate);
-                prop_assert!(taken || placed.len() == slots, "{offer:?} was left out");
+            // Each bid was placed, refused, useless, or lost to what was asked for before it.
+            for bid in bids.iter().filter(|o| o.score > 0.0 && !placed.contains(o) && !refused.contains(o)) {
+                let taken = placed.iter().any(|p| p.candidate == bid.candidate);
+                prop_assert!(taken || placed.len() == slots, "{bid:?} was left out");
             }
             prop_assert_eq!(selection.losers().count() + placed.len() + refused.len(),
-                offers.iter().filter(|o| o.score > 0.0).count());
+                bids.iter().filter(|o| o.score > 0.0).count());
         }
     }
 }

@@ -521,7 +521,7 @@ impl Pacer {
             probe_chance: self.probe_chance(),
             throttle: self.throttle(),
             floor_factor: self.uptake.floor_factor(),
-            spares: self.spares_left() / self.uses_of_credit(),
+            protection_credit: self.protection_credit() / self.uses_of_credit(),
         }
     }
 
@@ -536,10 +536,10 @@ impl Pacer {
         PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
     }
 
-    fn spares_left(&self) -> f32 {
+    fn protection_credit(&self) -> f32 {
         let open_micros = self.last.holds.expected_micros(self.share.mean());
         let late_micros = self.last.holds.late_micros;
-        self.protection.spares_left(self.plays(open_micros), self.plays(late_micros as f64))
+        self.protection.protection_credit(self.plays(open_micros), self.plays(late_micros as f64))
     }
 
     /// What the placements without a final report are expected to bill.

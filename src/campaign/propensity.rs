@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::merge::Offer;
+use crate::merge::Bid;
 
 /// An interval of draws is halved until it can change the probability by less than this.
 const PRECISION: f64 = 1e-6;
@@ -54,10 +54,10 @@ pub struct Field<'a> {
 
 impl<'a> Field<'a> {
     /// The field of these bids. There is one hurdle for each place that a winner can take, and they never fall.
-    pub fn new(choice: Choice<'a>, hurdles: Vec<f64>, mut bids: Vec<Offer>) -> Self {
+    pub fn new(choice: Choice<'a>, hurdles: Vec<f64>, mut bids: Vec<Bid>) -> Self {
         bids.sort_unstable_by(|a, b| b.price_micros.cmp(&a.price_micros).then(b.score.total_cmp(&a.score)));
         let mut rivals: BTreeMap<u32, Rivals> = BTreeMap::new();
-        for &Offer { candidate, price_micros, score, .. } in &bids {
+        for &Bid { candidate, price_micros, score, .. } in &bids {
             let Rivals { bids, highest_so_far, highest } = rivals.entry(candidate).or_default();
             *highest = [highest[0].max(score), highest[1].max(highest[0].min(score))];
             bids.push((price_micros, score));
@@ -102,8 +102,8 @@ impl<'a> Field<'a> {
         let value = self.choice.value(candidate, score);
         let ahead = self.ranking.partition_point(|(other, at)| *other > value || *other == value && *at < candidate);
         let real = self.rivals.get(&candidate).map(|rivals| self.choice.value(candidate, rivals.highest[0]));
-        let place = ahead - usize::from(real.is_some_and(|real| real > value));
-        self.hurdles.get(place).is_some_and(|hurdle| value > *hurdle)
+        let entry = ahead - usize::from(real.is_some_and(|real| real > value));
+        self.hurdles.get(entry).is_some_and(|hurdle| value > *hurdle)
     }
 }
 
@@ -147,14 +147,14 @@ mod tests {
                 let candidate = rng.random_range(3..7);
                 let price_micros = rng.random_range(1..3);
                 let score = scattered(boost, rng.random()).min(cap);
-                (boost, Offer { candidate, place: 0, campaign, score, price_micros, chance: 0 })
+                (boost, Bid { candidate, entry: 0, campaign, score, price_micros, chance: 0 })
             };
-            let (boosts, mut bids): (Vec<f64>, Vec<Offer>) = (0..6).map(&mut bid).unzip();
+            let (boosts, mut bids): (Vec<f64>, Vec<Bid>) = (0..6).map(&mut bid).unzip();
             let own = bids[0];
             let score_at = |draw| scattered(boosts[0], draw).min(cap);
             bids.sort_by_key(|bid| bid.candidate);
             let organic = Organic::new(SlateRule { length: 3, ..SlateRule::default() }, &relevances);
-            let contest = |bids: &[Offer]| organic.contest(&relevances, bids, room, |_| false);
+            let contest = |bids: &[Bid]| organic.contest(&relevances, bids, room, |_| false);
             let (choice, hurdles) = match case % 3 {
                 0 => (Choice::ByValue(&relevances), contest(&bids).hurdles(room)),
                 1 => (Choice::ByScore(Selection::WEAK_SHARE), vec![0.0; room]),

@@ -36,7 +36,7 @@ pub struct Weights {
     /// The factor on an opt-in's boost. See [`crate::opt_in`].
     pub floor_factor: f32,
     /// How often a cell may spare the campaign's tracks until its next step. See [`crate::protection`].
-    pub spares: f32,
+    pub protection_credit: f32,
 }
 
 /// Limits the offers and slots that a cell may win until the pacer publishes new weights.
@@ -202,7 +202,7 @@ mod tests {
             probe_chance: 0.0,
             throttle: Throttle::OPEN,
             floor_factor: 1.0,
-            spares: 0.0,
+            protection_credit: 0.0,
         }
     }
 

@@ -10,7 +10,7 @@
 
 use std::cmp::Reverse;
 
-use crate::merge::Offer;
+use crate::merge::Bid;
 
 const MANY_CANDIDATES: usize = 50;
 
@@ -125,7 +125,7 @@ impl Organic {
     pub fn contest(
         &self,
         relevances: &[f64],
-        bids: &[Offer],
+        bids: &[Bid],
         room: usize,
         mut is_protected: impl FnMut(u32) -> bool,
     ) -> Contest {
@@ -138,19 +138,19 @@ impl Organic {
                 displaceable.push((Some(rank.1), value_of(rank)));
             }
         }
-        let places = vec![None; relevances.len()];
+        let winner_positions = vec![None; relevances.len()];
         let relevance = self.relevance();
         let unnamed = std::iter::repeat_n(self.rule.cutoff, self.unnamed());
         let rising = unnamed.chain(self.slate.iter().rev().copied().map(value_of)).collect();
         let mut contest =
-            Contest { places, protected, relevance, rising, unnamed: self.unnamed(), ..Contest::default() };
+            Contest { winner_positions, protected, relevance, rising, unnamed: self.unnamed(), ..Contest::default() };
         contest.cutoffs =
             contest.fill(relevances, bids, displaceable.iter().map(|(_, relevance)| *relevance), room, false);
         Contest { paid: contest.winners.len(), opt_in_cutoffs: contest.cutoffs, displaceable, ..contest }
     }
 }
 
-fn boosted(relevances: &[f64], bid: &Offer) -> f64 {
+fn boosted(relevances: &[f64], bid: &Bid) -> f64 {
     relevances[bid.candidate as usize] * (1.0 + bid.score)
 }
 
@@ -158,11 +158,11 @@ fn boosted(relevances: &[f64], bid: &Offer) -> f64 {
 #[derive(Clone, Debug, Default)]
 pub struct Contest {
     /// The bids that move their candidates into the slate, one for each candidate.
-    pub winners: Vec<Offer>,
+    pub winners: Vec<Bid>,
     /// How many of the first winners are paid. The others are opt-ins.
     paid: usize,
-    /// For each candidate, its place in `winners`.
-    places: Vec<Option<u16>>,
+    /// For each candidate, its position in `winners`.
+    winner_positions: Vec<Option<u16>>,
     /// The positions and relevances of the organic tracks, least relevant first.
     displaceable: Vec<(Option<u32>, f64)>,
     protected: Vec<(u32, f64)>,
@@ -184,7 +184,7 @@ pub struct Contest {
 
 /// The unprotected tracks of a slate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Exposure {
+pub struct Displacement {
     /// Their number.
     pub tracks: u32,
     /// Those that promotion has displaced.
@@ -210,7 +210,7 @@ impl Contest {
     fn fill(
         &mut self,
         relevances: &[f64],
-        bids: &[Offer],
+        bids: &[Bid],
         displaceable: impl Iterator<Item = f64>,
         room: usize,
         is_second_round: bool,
@@ -219,26 +219,26 @@ impl Contest {
         let rivals = bids.chunk_by(|a, b| a.candidate == b.candidate);
         let highest =
             rivals.filter_map(|rivals| rivals.iter().max_by(|a, b| a.score.total_cmp(&b.score).then(b.prevails(a))));
-        let mut highest: Vec<(f64, Offer)> = highest.map(|bid| (boosted(relevances, bid), *bid)).collect();
+        let mut highest: Vec<(f64, Bid)> = highest.map(|bid| (boosted(relevances, bid), *bid)).collect();
         highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
 
-        let Self { winners, places, rising, contested, keeps_out, .. } = self;
+        let Self { winners, winner_positions, rising, contested, keeps_out, .. } = self;
         let earlier = winners.len();
         let mut displaceable = displaceable.peekable();
-        let contenders = highest.iter().filter(|(_, bid)| places[bid.candidate as usize].is_none());
+        let contenders = highest.iter().filter(|(_, bid)| winner_positions[bid.candidate as usize].is_none());
         let pairs = contenders.zip(&rising[earlier..]).take(room.saturating_sub(earlier));
         let unhindered = pairs.take_while(|((value, _), relevance)| value > *relevance).count();
         let mut last_in = f64::INFINITY;
         let mut best_out = 0.0f64;
         for &(value, bid) in &highest {
-            if places[bid.candidate as usize].is_some() {
+            if winner_positions[bid.candidate as usize].is_some() {
                 continue;
             }
             let Some(relevance) = displaceable.next_if(|relevance| value > *relevance && winners.len() < room) else {
                 best_out = best_out.max(value);
                 break;
             };
-            places[bid.candidate as usize] = Some(winners.len() as u16);
+            winner_positions[bid.candidate as usize] = Some(winners.len() as u16);
             winners.push(bid);
             (last_in, best_out) = (value, relevance);
         }
@@ -254,12 +254,12 @@ impl Contest {
         *keeps_out |= unhindered > entered;
         // Every campaign whose own boost is enough competes for the track.
         for bid in bids {
-            if let Some(place) = places[bid.candidate as usize].map(usize::from)
-                && place >= earlier
+            if let Some(position) = winner_positions[bid.candidate as usize].map(usize::from)
+                && position >= earlier
                 && boosted(relevances, bid) > best_out
-                && bid.prevails(&winners[place]).is_lt()
+                && bid.prevails(&winners[position]).is_lt()
             {
-                winners[place] = *bid;
+                winners[position] = *bid;
             }
         }
         [last_in.min(displaceable.next().unwrap_or(f64::INFINITY)), best_out]
@@ -273,7 +273,7 @@ impl Contest {
     pub fn admit_opt_ins(
         &mut self,
         relevances: &[f64],
-        bids: &[Offer],
+        bids: &[Bid],
         room: usize,
         mut is_spared: impl FnMut(u32) -> bool,
     ) {
@@ -329,35 +329,39 @@ impl Contest {
     }
 
     /// The winners of the first round.
-    pub fn paid_winners(&self) -> &[Offer] {
+    pub fn paid_winners(&self) -> &[Bid] {
         &self.winners[..self.paid]
     }
 
     /// The tracks of the slate that neither round must spare, and what becomes of them if these winners are played.
-    pub fn exposure(&self, played: &[Offer]) -> Exposure {
+    pub fn displacement(&self, played: &[Bid]) -> Displacement {
         let is_exposed = |at: &usize| !self.spared.get(*at).is_some_and(|is_spared| *is_spared);
-        let mut exposure =
-            Exposure { tracks: (0..self.displaceable.len()).filter(is_exposed).count() as u32, ..Exposure::default() };
+        let mut displacement = Displacement {
+            tracks: (0..self.displaceable.len()).filter(is_exposed).count() as u32,
+            ..Displacement::default()
+        };
         for (bid, _) in self.exchanges(played).filter(|(_, out)| is_exposed(out)) {
-            exposure.displaced += 1;
-            exposure.displaced_by_paid += u32::from(!self.is_opt_in(bid.candidate));
+            displacement.displaced += 1;
+            displacement.displaced_by_paid += u32::from(!self.is_opt_in(bid.candidate));
         }
-        exposure
+        displacement
     }
 
     /// The bid that has won a candidate.
-    pub fn winner(&self, candidate: u32) -> Option<&Offer> {
-        self.places[candidate as usize].map(|place| &self.winners[usize::from(place)])
+    pub fn winner(&self, candidate: u32) -> Option<&Bid> {
+        self.winner_positions[candidate as usize].map(|position| &self.winners[usize::from(position)])
     }
 
     /// Whether an opt-in has won a candidate.
     pub fn is_opt_in(&self, candidate: u32) -> bool {
-        self.places[candidate as usize].is_some_and(|place| usize::from(place) >= self.paid)
+        self.winner_positions[candidate as usize].is_some_and(|position| usize::from(position) >= self.paid)
     }
 
     /// The value that a paid bid must beat, if the slate has room. It is infinite if all tracks are protected.
     pub fn cutoff(&self, candidate: u32) -> f64 {
-        self.cutoffs[usize::from(self.places[candidate as usize].is_some_and(|place| usize::from(place) < self.paid))]
+        self.cutoffs[usize::from(
+            self.winner_positions[candidate as usize].is_some_and(|position| usize::from(position) < self.paid),
+        )]
     }
 
     /// The value that an opt-in must beat. It is infinite if the paid winners have left no room or no track.
@@ -366,29 +370,29 @@ impl Contest {
     }
 
     /// Each of these winners with the index of the track that it displaces, in the order of those indices.
-    fn exchanges<'a>(&'a self, played: &'a [Offer]) -> impl Iterator<Item = (&'a Offer, usize)> + Clone {
+    fn exchanges<'a>(&'a self, played: &'a [Bid]) -> impl Iterator<Item = (&'a Bid, usize)> + Clone {
         let paid = played.iter().filter(|bid| !self.is_opt_in(bid.candidate));
         let opt_ins = played.iter().filter(|bid| self.is_opt_in(bid.candidate));
         paid.clone().zip(0..).chain(opt_ins.zip(self.open_to_opt_ins(paid.count())))
     }
 
     /// The share of the slate's summed relevance that is lost if these winners are played.
-    pub fn cost(&self, relevances: &[f64], played: &[Offer]) -> f64 {
+    pub fn cost(&self, relevances: &[f64], played: &[Bid]) -> f64 {
         self.cost_of(relevances, self.exchanges(played))
     }
 
     /// The part of that cost that the opt-ins cause.
-    pub fn opt_in_cost(&self, relevances: &[f64], played: &[Offer]) -> f64 {
+    pub fn opt_in_cost(&self, relevances: &[f64], played: &[Bid]) -> f64 {
         self.cost_of(relevances, self.exchanges(played).filter(|(bid, _)| self.is_opt_in(bid.candidate)))
     }
 
-    fn cost_of<'a>(&self, relevances: &[f64], exchanges: impl Iterator<Item = (&'a Offer, usize)>) -> f64 {
+    fn cost_of<'a>(&self, relevances: &[f64], exchanges: impl Iterator<Item = (&'a Bid, usize)>) -> f64 {
         let lost = exchanges.map(|(bid, out)| self.displaceable[out].1 - relevances[bid.candidate as usize]);
         if self.relevance > 0.0 { (lost.fold(0.0, |sum, lost| sum + lost) / self.relevance).min(1.0) } else { 0.0 }
     }
 
     /// The tracks that must stay while these winners enter. Those that only opt-ins spare are listed only if one enters.
-    pub fn protections(&self, played: &[Offer]) -> Vec<Protection> {
+    pub fn protections(&self, played: &[Bid]) -> Vec<Protection> {
         let highest_out = self.exchanges(played).last().map_or(0.0, |(_, out)| self.displaceable[out].1);
         let paid = played.iter().filter(|bid| !self.is_opt_in(bid.candidate)).count();
         let mut tracks: Vec<_> = self.protected.iter().map(|&(position, value)| (position, value, false)).collect();
@@ -406,22 +410,22 @@ impl Contest {
     }
 
     /// The positions of the slate's tracks in the order of play, if these winners are played. The winner with the highest
-    /// boosted value takes the first free place.
-    pub fn slate(&self, relevances: &[f64], played: &[Offer]) -> Vec<u32> {
+    /// boosted value takes the first free position.
+    pub fn slate(&self, relevances: &[f64], played: &[Bid]) -> Vec<u32> {
         let mut displaced = self.exchanges(played).map(|(_, out)| out).peekable();
-        let mut places: Vec<(Rank, Option<u32>)> = Vec::with_capacity(self.rising.len());
+        let mut positions: Vec<(Rank, Option<u32>)> = Vec::with_capacity(self.rising.len());
         for (at, &(position, value)) in self.displaceable.iter().enumerate() {
             let is_free = displaced.next_if_eq(&at).is_some();
             if is_free || position.is_some() {
-                places.push((rank(position.unwrap_or(u32::MAX), value), position.filter(|_| !is_free)));
+                positions.push((rank(position.unwrap_or(u32::MAX), value), position.filter(|_| !is_free)));
             }
         }
-        places.extend(self.protected.iter().map(|&(position, value)| (rank(position, value), Some(position))));
-        places.sort_unstable();
+        positions.extend(self.protected.iter().map(|&(position, value)| (rank(position, value), Some(position))));
+        positions.sort_unstable();
         let mut entering: Vec<Rank> = played.iter().map(|bid| rank(bid.candidate, boosted(relevances, bid))).collect();
         entering.sort_unstable();
         let mut entering = entering.into_iter().map(|(_, position)| position);
-        places.into_iter().filter_map(|(_, staying)| staying.or_else(|| entering.next())).collect()
+        positions.into_iter().filter_map(|(_, staying)| staying.or_else(|| entering.next())).collect()
     }
 }
 

@@ -30,6 +30,7 @@ mod tokens;
 pub mod topology;
 
 pub use self::{
+    learned::listener_cost::ListenerCosts,
     router::Router,
     score::{ScoreCall, SlateCall},
 };

@@ -2,7 +2,7 @@
 
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
 use andante_base::settings::ClusterSettings;
-use andante_campaign::protection::FREE_SPARES_PER_DAY;
+use andante_campaign::protection::FREE_CREDITS_PER_DAY;
 use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
 use andante_virtual_time::wait_a_moment;
 use tokio::time::Instant;
@@ -75,7 +75,7 @@ async fn only_tracks_that_enter_the_slate_get_paid_offers_and_running_campaigns_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_label_that_pays_for_nothing_gets_only_its_free_spares_however_often_it_books() {
+async fn a_label_that_pays_for_nothing_gets_only_its_free_credits_however_often_it_books() {
     let served = with_campaigns(&["d"]).await;
     let mut kept = 0;
     for booking in 0..5 {
@@ -87,7 +87,7 @@ async fn a_label_that_pays_for_nothing_gets_only_its_free_spares_however_often_i
         }
     }
     // The day may end during the test.
-    assert!((FREE_SPARES_PER_DAY..=2 * FREE_SPARES_PER_DAY).contains(&kept), "{kept}");
+    assert!((FREE_CREDITS_PER_DAY..=2 * FREE_CREDITS_PER_DAY).contains(&kept), "{kept}");
     served.stop().await;
 }
 

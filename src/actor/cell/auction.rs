@@ -8,7 +8,7 @@ use andante_campaign::{
     explain::LostReason,
     goal::GoalKind,
     listener_cost::SlateCost,
-    merge::{Offer, chance},
+    merge::{Bid, chance},
     opt_in::OptInSlate,
     quote::quoted_score,
     score::{need, value_of_need},
@@ -16,8 +16,8 @@ use andante_campaign::{
 };
 
 use super::{
-    Bid, BidTerms, Cell, ScoreQuery,
-    bid::Drawn,
+    BidContext, Cell, PricedScore, ScoreQuery,
+    bid::SampledBid,
     scoring::{Admitted, Refusal},
 };
 
@@ -44,15 +44,15 @@ pub struct SlateBid {
 }
 
 impl SlateBid {
-    /// The bid as it enters the contest. `position` has its [candidate](Offer::candidate) and its
-    /// [place](Offer::place). The result is `None` if it cannot win.
+    /// The bid as it enters the contest. `position` has its [candidate](Bid::candidate) and its
+    /// [place](Bid::entry). The result is `None` if it cannot win.
     #[inline]
-    pub fn offer(&self, query: &ScoreQuery, position: (u32, u32), campaign: u64) -> Option<Offer> {
+    pub fn offer(&self, query: &ScoreQuery, position: (u32, u32), campaign: u64) -> Option<Bid> {
         let Self { score, price_micros, .. } = *self;
-        let (candidate, place) = position;
-        self.can_win().then(|| Offer {
+        let (candidate, entry) = position;
+        self.can_win().then(|| Bid {
             candidate,
-            place,
+            entry,
             campaign,
             score,
             price_micros,
@@ -84,14 +84,14 @@ impl SlateBid {
     }
 
     /// What a slate with these bids and this cost tells the meter of its surface about paid campaigns.
-    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, terms: BidTerms, cost: f64) -> SlateCost {
+    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, context: BidContext, cost: f64) -> SlateCost {
         let mut is_lowered = false;
         let mut sum_micros = 0.0;
         let mut prices = 0u32;
         for bid in bids {
             is_lowered |= bid.score < bid.wanted;
             // A price that its campaign never has to pay must not move the usual price.
-            if bid.money_micros > 0 && bid.refusal.is_none() && bid.wanted > need(bid.relevance, terms.cutoff) {
+            if bid.money_micros > 0 && bid.refusal.is_none() && bid.wanted > need(bid.relevance, context.cutoff) {
                 sum_micros += bid.money_micros as f64;
                 prices += 1;
             }
@@ -131,18 +131,18 @@ impl Cell {
     pub fn bid_for_slate(
         &self,
         query: &ScoreQuery,
-        terms: BidTerms,
+        context: BidContext,
         (track, relevance): (u64, f64),
         is_dry_run: bool,
     ) -> Result<SlateBid, DecisionReason> {
         let view = self.view.load();
-        let Admitted { liking, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
-        let Drawn { factor, wanted, score, competing } =
-            view.bid_at(query, terms, relevance, liking, query.random(self.key, track));
+        let Admitted { track_quality, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let SampledBid { factor, wanted, score, competing } =
+            view.bid_at(query, context, relevance, track_quality, query.random(self.key, track));
         let refusal = match is_held_back {
             true => Some((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
             // The checks cost more than the rest, and most candidates are out of reach.
-            false if wanted > need(relevance, terms.cutoff) => self.check_delivery(query, &view).err(),
+            false if wanted > need(relevance, context.cutoff) => self.check_delivery(query, &view).err(),
             false => None,
         };
         let cap = view.weights.boost_cap;
@@ -159,7 +159,7 @@ impl Cell {
             money_micros,
             is_opt_in,
             is_enough: competing > 0.0,
-            is_disliked: liking.is_disliked,
+            is_disliked: track_quality.is_disliked,
             is_held_back,
             refusal,
         })
@@ -186,19 +186,19 @@ impl Cell {
     }
 
     /// The bid for a request on another node. With a slate, it takes both steps, and the campaign counts as the only bidder.
-    pub fn bid_alone(&self, query: &ScoreQuery, terms: BidTerms, candidate: (u64, f64)) -> Option<Bid> {
-        if !terms.has_slate {
-            return self.bid_without_slate(query, terms, candidate, false).ok();
+    pub fn bid_alone(&self, query: &ScoreQuery, context: BidContext, candidate: (u64, f64)) -> Option<PricedScore> {
+        if !context.has_slate {
+            return self.bid_without_slate(query, context, candidate, false).ok();
         }
-        let bid = self.bid_for_slate(query, terms, candidate, false).ok()?;
+        let bid = self.bid_for_slate(query, context, candidate, false).ok()?;
         let winner = bid.offer(query, (0, 0), self.key).map(|offer| offer.campaign);
-        let standing = Standing { cutoff: terms.cutoff, winner };
+        let standing = Standing { cutoff: context.cutoff, winner };
         if bid.is_opt_in {
             self.conclude_opt_in(query, &bid, (standing, false), &mut OptInSlate::default(), false);
         } else {
             self.conclude(query, &bid, standing, false);
         }
-        winner.map(|_| Bid { score: bid.score, price_micros: bid.price_micros })
+        winner.map(|_| PricedScore { score: bid.score, price_micros: bid.price_micros })
     }
 
     /// Counts a candidate that the listener hears without promotion. Returns the decision.

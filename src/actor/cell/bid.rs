@@ -15,7 +15,7 @@ const NEUTRAL_DRAW: f64 = 0.5;
 
 /// What all bids of a request have in common.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct BidTerms {
+pub struct BidContext {
     /// Whether the request says where its slate ends.
     pub has_slate: bool,
     /// The lowest relevance in the slate without promotion. Without a slate, it is an estimate that judges slots, or 0.
@@ -26,14 +26,14 @@ pub struct BidTerms {
     pub has_choice: bool,
 }
 
-impl BidTerms {
-    /// The terms of a request without a slate, on a surface without a limit.
+impl BidContext {
+    /// The context of a request without a slate, on a surface without a limit.
     pub const OPEN: Self = Self { has_slate: false, cutoff: 0.0, ceiling: Ceiling::NONE, has_choice: false };
 }
 
 /// A campaign's bid for one candidate after one draw.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Drawn {
+pub(super) struct SampledBid {
     /// The track's quality with the random factor.
     pub(super) factor: f64,
     /// The score that pacing wants, and what the ceiling leaves of it.
@@ -48,7 +48,7 @@ pub(super) struct Drawn {
 
 /// What a campaign knows about a track.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Liking {
+pub(super) struct TrackQuality {
     /// The factor on its value.
     pub(super) quality: f64,
     /// Whether listeners skip it too often.
@@ -57,17 +57,17 @@ pub(super) struct Liking {
 
 impl View {
     #[inline]
-    pub(super) fn liking(&self, query: &ScoreQuery, track: u64) -> Liking {
+    pub(super) fn track_quality(&self, query: &ScoreQuery, track: u64) -> TrackQuality {
         let quality = self.qualities.get(track);
         let is_disliked = quality.is_held_back(query.skip_margin);
         // The few candidates that a disliked track keeps must be able to win, so that it can recover.
-        Liking { quality: if is_disliked { 1.0 } else { quality.factor.into() }, is_disliked }
+        TrackQuality { quality: if is_disliked { 1.0 } else { quality.factor.into() }, is_disliked }
     }
 
-    /// The highest score that a paid campaign may have under these terms.
+    /// The highest score that a paid campaign may have in this context.
     #[inline]
-    pub fn ceiling(&self, terms: BidTerms) -> f64 {
-        terms.ceiling.at(self.settings.money(self.settings.price_micros))
+    pub fn ceiling(&self, context: BidContext) -> f64 {
+        context.ceiling.at(self.settings.money(self.settings.price_micros))
     }
 
     /// The bid for a candidate with a random number from 0 to 1. A higher number never gives a lower score.
@@ -75,21 +75,21 @@ impl View {
     pub(super) fn bid_at(
         &self,
         query: &ScoreQuery,
-        terms: BidTerms,
+        context: BidContext,
         relevance: f64,
-        liking: Liking,
+        track_quality: TrackQuality,
         draw: f64,
-    ) -> Drawn {
-        let factor = scattered(liking.quality, draw);
+    ) -> SampledBid {
+        let factor = scattered(track_quality.quality, draw);
         let weights = self.weights.for_intent(query.intent);
         let price_micros = self.settings.price_micros;
-        let ceiling = self.ceiling(terms);
-        if !terms.has_slate {
+        let ceiling = self.ceiling(context);
+        if !context.has_slate {
             let value = factor * bounded(relevance / query.typical_relevance);
             let wanted = weights.evaluate(relevance, value, price_micros).score();
             // A caller plays a slot whatever its score, so the ceiling must be able to lift it above the cutoff.
-            let is_too_far = query.intent == Intent::Slots && relevance * (1.0 + ceiling) < terms.cutoff;
-            return Drawn {
+            let is_too_far = query.intent == Intent::Slots && relevance * (1.0 + ceiling) < context.cutoff;
+            return SampledBid {
                 factor,
                 wanted,
                 score: wanted.min(ceiling),
@@ -98,16 +98,21 @@ impl View {
         }
         let boosts = if self.settings.goal == GoalKind::OptIn {
             // A disliked track gets nothing from its artist's floor.
-            let floor_factor = if liking.is_disliked { 1.0 } else { f64::from(weights.floor_factor) };
+            let floor_factor = if track_quality.is_disliked { 1.0 } else { f64::from(weights.floor_factor) };
             [query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor); 2]
         } else {
             let boost = weights.boost(price_micros);
-            let boost = if terms.has_choice { boost.min(weights.patient_boost()) } else { boost };
+            let boost = if context.has_choice { boost.min(weights.patient_boost()) } else { boost };
             [boost.min(ceiling), boost]
         };
         // Both fit into a quote exactly.
         let [score, wanted] = boosts.map(|boost| f64::from(quoted_score((boost * factor).min(weights.boost_cap))));
-        Drawn { factor, wanted, score, competing: if score > need(relevance, terms.cutoff) { score } else { 0.0 } }
+        SampledBid {
+            factor,
+            wanted,
+            score,
+            competing: if score > need(relevance, context.cutoff) { score } else { 0.0 },
+        }
     }
 }
 
@@ -117,28 +122,36 @@ impl Cell {
     pub fn bid_by_draw<'a>(
         &self,
         query: &'a ScoreQuery,
-        terms: BidTerms,
+        context: BidContext,
         (track, relevance): (u64, f64),
     ) -> (f64, u64, impl Fn(f64) -> f64 + use<'a>) {
         let view = self.view.load();
-        let liking = view.liking(query, track);
-        let admitted = if liking.is_disliked { view.weights.probe_chance.min(1.0) } else { 1.0 };
-        (admitted, view.settings.price_micros, move |draw| view.bid_at(query, terms, relevance, liking, draw).competing)
+        let track_quality = view.track_quality(query, track);
+        let admitted = if track_quality.is_disliked { view.weights.probe_chance.min(1.0) } else { 1.0 };
+        (admitted, view.settings.price_micros, move |draw| {
+            view.bid_at(query, context, relevance, track_quality, draw).competing
+        })
     }
 
     /// A candidate's score without the random factor, or 0 if it would get none. The second value is the relevance from
     /// which the campaign promotes its track.
-    pub fn steady_bid(&self, query: &ScoreQuery, terms: BidTerms, (track, relevance): (u64, f64)) -> (f64, f64) {
+    pub fn steady_bid(&self, query: &ScoreQuery, context: BidContext, (track, relevance): (u64, f64)) -> (f64, f64) {
         let view = self.view.load();
         let quality = view.qualities.get(track).factor.into();
-        let drawn = view.bid_at(query, terms, relevance, Liking { quality, ..view.liking(query, track) }, NEUTRAL_DRAW);
-        let needed = if terms.has_slate {
-            terms.cutoff / (1.0 + drawn.score)
+        let sampled = view.bid_at(
+            query,
+            context,
+            relevance,
+            TrackQuality { quality, ..view.track_quality(query, track) },
+            NEUTRAL_DRAW,
+        );
+        let needed = if context.has_slate {
+            context.cutoff / (1.0 + sampled.score)
         } else {
             let value = view.weights.for_intent(query.intent).value_needed(view.settings.price_micros);
-            (value / quality * query.typical_relevance).max(terms.cutoff / (1.0 + view.ceiling(terms)))
+            (value / quality * query.typical_relevance).max(context.cutoff / (1.0 + view.ceiling(context)))
         };
-        let is_promoted = drawn.competing > 0.0 && relevance >= view.floor(query);
-        (if is_promoted { drawn.score } else { 0.0 }, needed.max(view.floor(query)).min(f64::MAX))
+        let is_promoted = sampled.competing > 0.0 && relevance >= view.floor(query);
+        (if is_promoted { sampled.score } else { 0.0 }, needed.max(view.floor(query)).min(f64::MAX))
     }
 }

@@ -9,7 +9,7 @@ use super::{Block, Cell, CellSettings, HolderState, LeaderAnswer, ScoreQuery};
 use andante_campaign::{
     controller::{
         schedule::{Moment, Quiet},
-        sharing::Report,
+        sharing::TrafficUpdate,
     },
     pacing::StepInput,
     proto::{Holder, Shrink},
@@ -34,7 +34,7 @@ impl<'a> Follower<'a> {
 
     /// Makes a step on this `node`. Returns the report for the leader, and the shrinks that the leader should propose.
     /// A dormant cell starts a holder with the next epoch.
-    pub fn report(self, node: Holder, at: Moment, next_epoch: impl FnOnce() -> u64) -> (Report, Vec<Shrink>) {
+    pub fn report(self, node: Holder, at: Moment, next_epoch: impl FnOnce() -> u64) -> (TrafficUpdate, Vec<Shrink>) {
         self.0.schedule().sleep();
         let cell_epoch = self.0.tokens().begin_if_dormant(next_epoch);
         (self.step(Holder { cell_epoch, ..node }, at), self.0.tokens().take_shrinks())
@@ -42,7 +42,7 @@ impl<'a> Follower<'a> {
 
     /// The report that a call for one of the leader's tokens carries, if the cell relies on the leader and has not just
     /// reported. It has no shrinks, because the caller of a score or a claim may cancel the call.
-    pub fn carried_report(self, node: Holder, at: Moment) -> Option<Report> {
+    pub fn carried_report(self, node: Holder, at: Moment) -> Option<TrafficUpdate> {
         if !self.relies_on_leader() || !self.0.schedule().has_waited_a_tick(at.monotonic_ms) {
             return None;
         }
@@ -56,13 +56,13 @@ impl<'a> Follower<'a> {
     }
 
     /// Like [`Follower::report`], for a node that stops. It ends the holder and returns all unissued tokens.
-    pub fn final_report(self, node: Holder, at: Moment) -> (Report, Vec<Shrink>) {
+    pub fn final_report(self, node: Holder, at: Moment) -> (TrafficUpdate, Vec<Shrink>) {
         self.0.schedule().sleep();
         self.0.tokens().end_current(HolderState::Dormant);
         (self.step(Holder { cell_epoch: 0, ..node }, at), self.0.tokens().take_shrinks())
     }
 
-    fn step(self, holder: Holder, at: Moment) -> Report {
+    fn step(self, holder: Holder, at: Moment) -> TrafficUpdate {
         let tokens = self.0.tokens();
         let schedule = self.0.schedule();
         let may_hold = self.may_hold(&self.0.view().settings);
@@ -71,7 +71,7 @@ impl<'a> Follower<'a> {
         }
         let runs_out = may_hold && schedule.runs_out(at);
         let seen = StepInput { now_ms: at.now_ms, ..schedule.begin_step(at.monotonic_ms, 0) };
-        Report {
+        TrafficUpdate {
             holder,
             current: tokens.block().map(|block| block.current()),
             newest: tokens.newest_installed(),
@@ -82,7 +82,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Applies the leader's answer to this report.
-    pub fn apply(self, report: &Report, answer: LeaderAnswer) {
+    pub fn apply(self, report: &TrafficUpdate, answer: LeaderAnswer) {
         if report.runs_out && answer.granted.is_empty() && !answer.is_refused {
             // The leader may be granting an allowance now. The cell must fetch it even if no more traffic comes.
             self.0.schedule().request_step();
@@ -117,7 +117,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Applies the answer to a [`Follower::carried_report`]. There is none if the call failed or went to an older leader.
-    pub fn apply_carried(self, report: &Report, answer: Option<LeaderAnswer>) {
+    pub fn apply_carried(self, report: &TrafficUpdate, answer: Option<LeaderAnswer>) {
         let Some(mut answer) = answer else { return self.state().relies_on_leader.store(false, Ordering::Relaxed) };
         // Only the exchange receives allowances, because it also returns their tokens when they expire.
         if !std::mem::take(&mut answer.granted).is_empty() {

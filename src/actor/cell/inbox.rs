@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::{Cell, Granted, HolderState, pending_messages::PendingMessages};
 use andante_campaign::{
     book::CampaignState,
-    controller::{Guidance, schedule::Moment, sharing::Report},
+    controller::{Guidance, schedule::Moment, sharing::TrafficUpdate},
     proto::Shrink,
     quality::{Qualities, Quality, changes::QualityLog},
     score::Weights,
@@ -16,7 +16,7 @@ use andante_campaign::{
 #[derive(Default)]
 pub(super) struct State {
     /// The reports since the actor's previous step, merged into one for each node.
-    reports: Mutex<Vec<Report>>,
+    reports: Mutex<Vec<TrafficUpdate>>,
     guidance: Mutex<Guidance>,
     pending: PendingMessages,
     qualities: Mutex<QualityLog>,
@@ -59,7 +59,7 @@ impl<'a> Inbox<'a> {
     /// campaign's state in the leader's book.
     pub fn receive(
         self,
-        report: Report,
+        report: TrafficUpdate,
         shrinks: Vec<Shrink>,
         campaign: Option<&CampaignState>,
         at: Moment,
@@ -70,7 +70,7 @@ impl<'a> Inbox<'a> {
         drop(guidance);
         self.0.tokens().add_shrinks(shrinks);
         // A refused node would not fetch a grant, so its request does not count.
-        self.queue(Report { runs_out: report.runs_out && !is_refused, ..report });
+        self.queue(TrafficUpdate { runs_out: report.runs_out && !is_refused, ..report });
         let needs_own_tokens = report.seen.has_demand() && (is_refused || report.current.is_none() && !report.runs_out);
         let has_own_tokens = || self.0.tokens().block().is_some_and(|block| block.has_left());
         if needs_own_tokens && !has_own_tokens() && self.0.can_get_allowance(at) {
@@ -94,7 +94,7 @@ impl<'a> Inbox<'a> {
         }
     }
 
-    fn queue(self, report: Report) {
+    fn queue(self, report: TrafficUpdate) {
         let mut reports = self.state().reports.lock();
         match reports.iter_mut().find(|earlier| earlier.holder.node_id == report.holder.node_id) {
             Some(earlier) => earlier.merge(&report),
@@ -103,8 +103,8 @@ impl<'a> Inbox<'a> {
         let spared: u64 = reports.iter().map(|report| report.seen.spared).sum();
         drop(reports);
         let schedule = self.0.schedule();
-        if spared > 0 && spared as f32 >= self.0.view().weights.spares {
-            // Until the actor steps, each answer would hand out the same spares again.
+        if spared > 0 && spared as f32 >= self.0.view().weights.protection_credit {
+            // Until the actor steps, each answer would hand out the same protection credit again.
             schedule.request_step();
         } else if report.runs_out || schedule.is_busy() {
             schedule.wake_now();
@@ -138,14 +138,14 @@ impl<'a> Inbox<'a> {
     }
 
     /// Removes and returns the queued reports.
-    pub(crate) fn take_reports(self) -> Vec<Report> {
+    pub(crate) fn take_reports(self) -> Vec<TrafficUpdate> {
         std::mem::take(&mut *self.state().reports.lock())
     }
 
     /// Counts the opportunities in the queued reports. The second number counts only those that needed more than the boost cap.
     pub(super) fn reported_opportunities(self) -> [u64; 2] {
         let reports = self.state().reports.lock();
-        let sum = |of: fn(&Report) -> u64| reports.iter().map(of).sum();
+        let sum = |of: fn(&TrafficUpdate) -> u64| reports.iter().map(of).sum();
         [sum(|report| report.seen.opportunities), sum(|report| report.seen.out_of_reach)]
     }
 

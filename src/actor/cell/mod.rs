@@ -50,7 +50,7 @@ use std::sync::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-pub use self::bid::BidTerms;
+pub use self::bid::BidContext;
 pub use andante_campaign::token::track_key;
 
 pub use self::{
@@ -65,7 +65,7 @@ pub use self::{
     node_memory::NodeMemory,
     opt_in::OptInAccess,
     schedule::Schedule,
-    scoring::{Bid, OffTarget, ScoreQuery, TakeRefused, Taken},
+    scoring::{OffTarget, PricedScore, ScoreQuery, TakeRefused, Taken},
     settings::CellSettings,
     tokens::{HolderState, Tokens},
     traffic::Traffic,

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use andante_base::owners;
 use andante_campaign::{
     day::DAY_MS,
-    protection::FREE_SPARES_PER_DAY,
+    protection::FREE_CREDITS_PER_DAY,
     quality::{known::KnownSkips, usual::UsualSkips},
 };
 use parking_lot::Mutex;
 
-/// Owners whose names have the same hash share their free spares.
+/// Owners whose names have the same hash share their free protection credits.
 const OWNER_SLOTS: usize = 4_096;
-/// A slot has the day above these bits, and the spares that were used on it in them.
+/// A slot has the day above these bits, and the credits that were used on it in them.
 const USED_BITS: u32 = 8;
 
 /// The knowledge that outlasts a campaign.
@@ -20,7 +20,7 @@ const USED_BITS: u32 = 8;
 pub struct NodeMemory {
     pub(super) skips: Mutex<KnownSkips>,
     pub(super) usual_skips: Mutex<UsualSkips>,
-    free_spares: Box<[AtomicU32]>,
+    free_credits: Box<[AtomicU32]>,
 }
 
 impl Default for NodeMemory {
@@ -28,25 +28,25 @@ impl Default for NodeMemory {
         Self {
             skips: Mutex::default(),
             usual_skips: Mutex::default(),
-            free_spares: (0..OWNER_SLOTS).map(|_| AtomicU32::new(0)).collect(),
+            free_credits: (0..OWNER_SLOTS).map(|_| AtomicU32::new(0)).collect(),
         }
     }
 }
 
 impl NodeMemory {
-    /// Whether an owner has a free spare left today.
-    pub(super) fn has_free_spare(&self, owner: &str, now_ms: u64) -> bool {
-        u64::from(used_today(self.slot(owner).load(Ordering::Relaxed), now_ms)) < FREE_SPARES_PER_DAY
+    /// Whether an owner has a free protection credit left today.
+    pub(super) fn has_free_credit(&self, owner: &str, now_ms: u64) -> bool {
+        u64::from(used_today(self.slot(owner).load(Ordering::Relaxed), now_ms)) < FREE_CREDITS_PER_DAY
     }
 
-    pub(super) fn use_free_spare(&self, owner: &str, now_ms: u64) {
-        let used = |slot: u32| day(now_ms) | (used_today(slot, now_ms) + 1).min(FREE_SPARES_PER_DAY as u32);
+    pub(super) fn use_free_credit(&self, owner: &str, now_ms: u64) {
+        let used = |slot: u32| day(now_ms) | (used_today(slot, now_ms) + 1).min(FREE_CREDITS_PER_DAY as u32);
         // The update always returns a value, so it cannot fail.
         let _ = self.slot(owner).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |slot| Some(used(slot)));
     }
 
     fn slot(&self, owner: &str) -> &AtomicU32 {
-        &self.free_spares[super::track_key(&*owners::normal(owner)) as usize % OWNER_SLOTS]
+        &self.free_credits[super::track_key(&*owners::normal(owner)) as usize % OWNER_SLOTS]
     }
 }
 
@@ -63,15 +63,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_owner_has_its_free_spares_once_a_day() {
+    fn each_owner_has_its_free_credits_once_a_day() {
         let memory = NodeMemory::default();
         for now_ms in [0, 20_000 * DAY_MS] {
-            for _ in 0..FREE_SPARES_PER_DAY {
-                assert!(memory.has_free_spare("thrifty", now_ms));
-                memory.use_free_spare("thrifty", now_ms);
+            for _ in 0..FREE_CREDITS_PER_DAY {
+                assert!(memory.has_free_credit("thrifty", now_ms));
+                memory.use_free_credit("thrifty", now_ms);
             }
-            (0..1_000).for_each(|_| memory.use_free_spare("thrifty", now_ms));
-            assert!(!memory.has_free_spare(" thrifty", now_ms + DAY_MS - 1) && memory.has_free_spare("other", now_ms));
+            (0..1_000).for_each(|_| memory.use_free_credit("thrifty", now_ms));
+            assert!(
+                !memory.has_free_credit(" thrifty", now_ms + DAY_MS - 1) && memory.has_free_credit("other", now_ms)
+            );
         }
     }
 }

@@ -91,7 +91,7 @@ impl Cell {
             self.traffic().opportunity_out_of_reach(weight, 0.0, 1);
             return;
         }
-        let value = scattered(admitted.liking.quality, query.random(self.key, track)) * value_of_need(need);
+        let value = scattered(admitted.track_quality.quality, query.random(self.key, track)) * value_of_need(need);
         let before = self.traffic().opportunity_out_of_reach(weight, value, view.settings.price_micros);
         if (before + 1..=before + u64::from(weight)).contains(&self.schedule().step_threshold()) {
             self.schedule().wake_now();

@@ -12,7 +12,7 @@ use andante_campaign::{
     score::{Intent, bounded, scattered},
 };
 
-use super::{BidTerms, Cell, CellSettings, HolderState, OptInAccess, View, bid::Liking};
+use super::{BidContext, Cell, CellSettings, HolderState, OptInAccess, View, bid::TrackQuality};
 
 /// The parts of a score request that are the same for all its candidates.
 #[derive(Debug, Clone, Copy)]
@@ -58,9 +58,9 @@ impl ScoreQuery {
     }
 }
 
-/// A campaign's bid for a candidate.
+/// What a campaign bids for a candidate.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Bid {
+pub struct PricedScore {
     /// The promotion score. It is above 0.
     pub score: f64,
     /// What the campaign pays for a delivery.
@@ -131,7 +131,7 @@ impl OffTarget {
 /// What a campaign knows about the track of an opportunity.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Admitted {
-    pub(super) liking: Liking,
+    pub(super) track_quality: TrackQuality,
     /// Whether it must stay out of this request, because listeners skip it too often.
     pub(super) is_held_back: bool,
 }
@@ -155,17 +155,20 @@ impl View {
         if relevance < self.floor(query) {
             return Err(DecisionReason::RelevanceFloor);
         }
-        let liking = self.liking(query, track);
+        let track_quality = self.track_quality(query, track);
         // All campaigns of a track share the draw, so that further campaigns do not give it more candidates.
-        Ok(Admitted { liking, is_held_back: liking.is_disliked && query.random(0, track) >= self.weights.probe_chance })
+        Ok(Admitted {
+            track_quality,
+            is_held_back: track_quality.is_disliked && query.random(0, track) >= self.weights.probe_chance,
+        })
     }
 }
 
 impl Cell {
     /// The bid for a request without a slate and without a limit.
     #[cfg(test)]
-    pub(crate) fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Bid, DecisionReason> {
-        self.bid_without_slate(query, BidTerms::OPEN, (track, relevance), false)
+    pub(crate) fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<PricedScore, DecisionReason> {
+        self.bid_without_slate(query, BidContext::OPEN, (track, relevance), false)
     }
 
     /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
@@ -176,27 +179,27 @@ impl Cell {
     pub fn bid_without_slate(
         &self,
         query: &ScoreQuery,
-        terms: BidTerms,
+        context: BidContext,
         (track, relevance): (u64, f64),
         is_dry_run: bool,
-    ) -> Result<Bid, DecisionReason> {
+    ) -> Result<PricedScore, DecisionReason> {
         let view = self.view.load();
-        let Admitted { liking, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
-        let drawn = view.bid_at(query, terms, relevance, liking, query.random(self.key, track));
-        let value = drawn.factor * bounded(relevance / query.typical_relevance);
+        let Admitted { track_quality, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let sampled = view.bid_at(query, context, relevance, track_quality, query.random(self.key, track));
+        let value = sampled.factor * bounded(relevance / query.typical_relevance);
         let price_micros = view.settings.price_micros;
         self.count_opportunity(query, (value, is_held_back), price_micros, is_dry_run);
         if is_held_back {
             return Err(self.refuse(query, (Some(LostReason::HeldBack), DecisionReason::HeldBack)));
         }
-        if drawn.wanted <= 0.0 {
+        if sampled.wanted <= 0.0 {
             return Err(self.why_paced(query));
         }
         self.check_delivery(query, &view).map_err(|refusal| self.refuse(query, refusal))?;
-        if drawn.competing <= 0.0 {
+        if sampled.competing <= 0.0 {
             return Err(self.refuse(query, (Some(LostReason::ListenerCost), DecisionReason::ListenerCost)));
         }
-        Ok(Bid { score: drawn.competing, price_micros })
+        Ok(PricedScore { score: sampled.competing, price_micros })
     }
 
     /// Checks that a candidate is an opportunity.

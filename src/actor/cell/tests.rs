@@ -34,7 +34,7 @@ fn cell_of(targeting: Spec) -> Cell {
         probe_chance: 0.05,
         throttle: andante_campaign::score::Throttle::OPEN,
         floor_factor: 1.0,
-        spares: 0.0,
+        protection_credit: 0.0,
     };
     let shard = LocalShard::new(ShardId(0), TICK_MS);
     shard.lead();
@@ -253,7 +253,7 @@ fn candidates_off_target_are_told_for_a_while() {
 fn a_dry_run_bids_like_a_preview_and_is_not_counted() {
     let cell = served(0);
     let preview = ScoreQuery { intent: Intent::Preview, ..query(0) };
-    let tried = cell.bid_without_slate(&preview, BidTerms::OPEN, (track_key("track"), 1.0), true);
+    let tried = cell.bid_without_slate(&preview, BidContext::OPEN, (track_key("track"), 1.0), true);
     assert_eq!(cell.traffic().drain(), StepInput::default());
     assert!(tried.is_ok() && tried == cell.bid(&preview, track_key("track"), 1.0));
 }

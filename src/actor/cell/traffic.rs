@@ -81,7 +81,7 @@ impl Traffic {
         add_f64(&self.floor_due_bits, placements);
     }
 
-    pub(super) fn count_spare(&self) {
+    pub(super) fn count_spared(&self) {
         self.spared.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -37,7 +37,7 @@ use crate::{
 };
 use grants::{Current, GrantLimits, Grantable, grant, money};
 use schedule::FIRST_STEP_THRESHOLD;
-use sharing::{Report, Sharing};
+use sharing::{Sharing, TrafficUpdate};
 
 /// A campaign may get an allowance this long before its flight, so that its first request finds tokens. The time is
 /// long enough for a full shard whose flights all begin at once.
@@ -109,7 +109,7 @@ pub struct Observation {
     /// Whether a claim waits for the leader's next allowance.
     pub claim_waits: bool,
     /// The reports of cells on other nodes, at most one for each node.
-    pub reports: Vec<Report>,
+    pub reports: Vec<TrafficUpdate>,
     /// When the cell's [`PacingStatus`] was last updated, in UTC milliseconds.
     pub status_at_ms: u64,
     /// The result of [`Controller::watch_silence`].
@@ -537,7 +537,7 @@ fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 
 }
 
 /// The candidates of a step that are a reason for a checkpoint. A campaign that loses all of them before they become
-/// opportunities needs checkpoints too, because they keep its hindrances and its spares.
+/// opportunities needs checkpoints too, because they keep its hindrances and its protection credit.
 fn saved_candidates(traffic: &StepInput) -> u64 {
     match traffic.opportunities {
         0 => {

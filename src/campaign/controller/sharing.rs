@@ -42,7 +42,7 @@ const LAST_LIVES: u64 = 2;
 
 /// What a cell on another node reports to the campaign's leader.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Report {
+pub struct TrafficUpdate {
     /// The reporting holder. Its cell epoch is 0 if it wants no further allowance.
     pub holder: Holder,
     /// The allowance that it issues tokens from.
@@ -55,12 +55,12 @@ pub struct Report {
     pub seen: StepInput,
 }
 
-impl Report {
+impl TrafficUpdate {
     /// Combines this report with a newer one from the same node.
-    pub fn merge(&mut self, newer: &Report) {
+    pub fn merge(&mut self, newer: &TrafficUpdate) {
         let mut seen = self.seen;
         seen.add(&newer.seen);
-        *self = Report { seen, ..*newer };
+        *self = TrafficUpdate { seen, ..*newer };
     }
 
     /// The number of the newest allowance that this holder has received, or 0.
@@ -98,13 +98,13 @@ pub(super) struct Sharing {
 impl Sharing {
     /// Updates the shares from the leader's own traffic and the reports of other nodes. Returns the sum of that
     /// traffic.
-    pub(super) fn learn(&mut self, own: StepInput, reports: &[Report]) -> StepInput {
+    pub(super) fn learn(&mut self, own: StepInput, reports: &[TrafficUpdate]) -> StepInput {
         let mut all = own;
         reports.iter().for_each(|report| all.add(&report.seen));
         let keep = (-(all.opportunities as f64) / (MEMORY_PER_NODE * self.nodes() as f64)).exp();
         self.own = self.own * keep + own.opportunities as f64;
         self.others.iter_mut().for_each(|other| other.demand *= keep);
-        for Report { holder, current, newest, runs_out, seen } in reports {
+        for TrafficUpdate { holder, current, newest, runs_out, seen } in reports {
             if holder.cell_epoch == 0 {
                 self.others.retain(|other| other.holder.node_id != holder.node_id);
                 continue;
@@ -265,8 +265,14 @@ mod tests {
         StepInput { opportunities, value_sum: opportunities as f64, price_sum_micros: 1.0, ..StepInput::default() }
     }
 
-    fn report(node_id: u64, opportunities: u64) -> Report {
-        Report { holder: holder(node_id), current: None, newest: (0, 0), runs_out: true, seen: saw(opportunities) }
+    fn report(node_id: u64, opportunities: u64) -> TrafficUpdate {
+        TrafficUpdate {
+            holder: holder(node_id),
+            current: None,
+            newest: (0, 0),
+            runs_out: true,
+            seen: saw(opportunities),
+        }
     }
 
     /// A book with a campaign for so many deliveries in a day, and its pacer in the middle of it.
@@ -315,7 +321,7 @@ mod tests {
         sharing.learn(saw(0), &[report(2, 0)]);
         assert!(sharing.grants(&pacer, state, None, None, now_ms, LIMITS).is_empty());
         let current = Some(Current { number: 1, issued: 3 });
-        sharing.learn(saw(0), &[Report { current, newest: (1, 1), ..report(2, 0) }]);
+        sharing.learn(saw(0), &[TrafficUpdate { current, newest: (1, 1), ..report(2, 0) }]);
         assert_eq!(sharing.grants(&pacer, state, None, None, now_ms, LIMITS).len(), 1);
         assert!((sharing.own_share() - 0.5).abs() < 1e-9, "node 2 has its own");
     }
@@ -343,7 +349,7 @@ mod tests {
             (1_000_000, true, (1, vec![])),
         ] {
             let (book, pacer) = campaign(deliveries);
-            sharing.learn(saw(10), &[Report { runs_out, ..report(2, 10) }]);
+            sharing.learn(saw(10), &[TrafficUpdate { runs_out, ..report(2, 10) }]);
             let state = book.campaigns().next().expect("it was created");
             let grants = sharing.grants(&pacer, state, None, None, DAY_MS / 2, LIMITS);
             assert_eq!((grants.len(), sharing.refused()), expected, "{deliveries} {runs_out}");
@@ -368,7 +374,7 @@ mod tests {
         sharing.learn(saw(10), &[report(2, 20)]);
         let state = book.campaigns().next().expect("it was created");
         let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
-        sharing.learn(saw(0), &[Report { current: Some(Current { number: 1, issued: 3 }), ..report(2, 0) }]);
+        sharing.learn(saw(0), &[TrafficUpdate { current: Some(Current { number: 1, issued: 3 }), ..report(2, 0) }]);
         let grant = command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() });
         let close = CloseExpired { now_ms: DAY_MS - 1, retry_window_ms: DAY_MS, ..CloseExpired::default() };
         for (kind, is_known) in [(grant, true), (command::Kind::CloseExpired(close), false)] {
@@ -381,10 +387,10 @@ mod tests {
     #[test]
     fn a_node_that_stops_is_forgotten() {
         let mut sharing = Sharing::default();
-        sharing.learn(saw(10), &[Report { current: Some(Current { number: 1, issued: 0 }), ..report(2, 10) }]);
+        sharing.learn(saw(10), &[TrafficUpdate { current: Some(Current { number: 1, issued: 0 }), ..report(2, 10) }]);
         assert!(sharing.knows(&holder(2)) && sharing.currents().count() == 1);
         let stopped = Holder { cell_epoch: 0, ..holder(2) };
-        sharing.learn(saw(0), &[Report { holder: stopped, ..report(2, 0) }]);
+        sharing.learn(saw(0), &[TrafficUpdate { holder: stopped, ..report(2, 0) }]);
         assert!(!sharing.knows(&holder(2)) && sharing.currents().count() == 0);
     }
 }

@@ -113,8 +113,8 @@ fn stocked_cell(opportunities: u64, issue_until_ms: u64, runs_out: bool) -> Obse
     Observation { allowance: Some(allowance), runs_out, ..empty_cell(opportunities) }
 }
 
-fn request(holder: Holder, opportunities: u64) -> Report {
-    Report { holder, current: None, newest: (0, 0), runs_out: true, seen: traffic(opportunities) }
+fn request(holder: Holder, opportunities: u64) -> TrafficUpdate {
+    TrafficUpdate { holder, current: None, newest: (0, 0), runs_out: true, seen: traffic(opportunities) }
 }
 
 fn opt_in() -> Stage {
@@ -156,7 +156,8 @@ fn the_allowances_of_an_opt_in_grow_with_its_takes_and_its_next_actor_continues(
     let settings = Settings::from(stage.campaign());
     let next = Pacer::restore(settings, Arc::new(Shape::flat()), &checkpoint.control.expect("has one"));
     assert!(
-        weights.floor_factor > 1.0 && Weights { spares: weights.spares, ..next.weights() } == weights,
+        weights.floor_factor > 1.0
+            && Weights { protection_credit: weights.protection_credit, ..next.weights() } == weights,
         "{weights:?}"
     );
     assert_eq!(next.pace_share_tokens(1), stage.controller.pacer.pace_share_tokens(1));

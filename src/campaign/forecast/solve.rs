@@ -11,7 +11,7 @@ use super::{
     replay::{Bid, Needs, Played, Replay},
     supply::{Lot, Source, Supply},
 };
-use crate::{day::HOUR_MS, listener_cost::Limits, protection::SPARES_PER_PLAY};
+use crate::{day::HOUR_MS, listener_cost::Limits, protection::CREDITS_PER_PLAY};
 
 /// The most passes, and the fewer ones of a market with very many lots.
 const PASSES_MAX: usize = 16;
@@ -192,7 +192,7 @@ impl<'a> Solver<'a> {
         let mut is_protected = Vec::new();
         for (campaign, supply) in market.campaigns.iter().zip(&supplies) {
             let organic: f64 = supply.tracks.iter().map(|track| f64::from(track.organic)).sum();
-            is_protected.push(SPARES_PER_PLAY * (campaign.billed + campaign.goal_plays) >= contested * organic);
+            is_protected.push(CREDITS_PER_PLAY * (campaign.billed + campaign.goal_plays) >= contested * organic);
         }
         is_protected.extend(market.bystanders.iter().map(|bystander| bystander.protects));
         let alone = Reach::alone();

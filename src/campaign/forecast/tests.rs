@@ -7,7 +7,7 @@ use crate::{
     day::{DAY_MS, HOUR_MS},
     guardrails::FrequencyLimit,
     listener_cost::Limits,
-    merge::{Offer, chance},
+    merge::{Bid, chance},
     proto::{CountedRows, Counters, Spec, SurfaceOutcomes},
     slate::{Organic, SlateRule},
     token::{surface_hash, track_key},
@@ -202,7 +202,7 @@ impl World {
             let organic = Organic::new(SLATE, relevances);
             let bids = (0..tracks.len() as u32)
                 .filter(|at| promoted(tracks[*at as usize]) && !organic.contains(*at, relevances[*at as usize]))
-                .map(|candidate| Offer { candidate, place: 0, campaign: 0, score: boost, price_micros: 1, chance: 0 });
+                .map(|candidate| Bid { candidate, entry: 0, campaign: 0, score: boost, price_micros: 1, chance: 0 });
             let contest = organic.contest(relevances, &Vec::from_iter(bids), 10, |at| promoted(tracks[at as usize]));
             cost += contest.cost(relevances, &contest.winners) / count as f64;
             for track in contest.winners.iter().map(|winner| tracks[winner.candidate as usize]) {

@@ -27,9 +27,9 @@ impl Load {
     /// The earlier slates decide which limit is tighter. The larger of two noisy numbers would be too high on average.
     pub(super) fn observe(&mut self, limits: Limits, slate: &SlateCost, played_share: f64) -> [f64; 2] {
         let costs = [slate.cost - slate.opt_ins.cost, slate.cost];
-        let displaced = [slate.exposure.displaced_by_paid, slate.exposure.displaced];
+        let displaced = [slate.displacement.displaced_by_paid, slate.displacement.displaced];
         let displaced = displaced.map(|tracks| f64::from(tracks) * played_share);
-        let tracks = f64::from(slate.exposure.tracks);
+        let tracks = f64::from(slate.displacement.tracks);
         let mean_tracks = (self.tracks_in_slates / self.slates.max(1.0)).max(1.0);
         let loads = std::array::from_fn(|round| {
             let [of_cost, of_share] = self.means(limits, round);

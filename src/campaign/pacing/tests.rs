@@ -415,7 +415,7 @@ proptest! {
             pacer.pace_share_tokens(pacer.life_ms());
             let successor = Pacer::restore(settings, Arc::new(Shape::flat()), &pacer.checkpoint());
             // The throttle and the spares follow from the ledger, which is not part of a checkpoint.
-            prop_assert_eq!(Weights { throttle: weights.throttle, spares: weights.spares, ..successor.weights() }, weights);
+            prop_assert_eq!(Weights { throttle: weights.throttle, protection_credit: weights.protection_credit, ..successor.weights() }, weights);
             prop_assert_eq!(successor.protection.spared, pacer.protection.spared);
         }
     }

@@ -4,8 +4,8 @@ use super::*;
 
 const RELEVANCES: [f64; 7] = [1.0, 0.9, 0.8, 0.7, 0.6, 0.5, f64::NAN];
 
-fn bid(candidate: u32, score: f64) -> Offer {
-    Offer { candidate, place: 0, campaign: candidate.into(), score, price_micros: 5, chance: 0 }
+fn bid(candidate: u32, score: f64) -> Bid {
+    Bid { candidate, entry: 0, campaign: candidate.into(), score, price_micros: 5, chance: 0 }
 }
 
 fn of_length(length: usize) -> Organic {
@@ -37,8 +37,8 @@ fn protection_spares_only_the_tracks_that_are_in_the_way_of_a_bid() {
         ("two bids without protection", &[bid(3, 0.5), bid(4, 1.0)], &[], 2, [3, 2]),
     ] {
         let contest = of_length(3).contest(&RELEVANCES, bids, 9, |position| protected.contains(&position));
-        let exposure = Exposure { tracks, displaced, displaced_by_paid: displaced };
-        assert_eq!((contest.contested(), contest.exposure(&contest.winners)), (contested, exposure), "{case}");
+        let displacement = Displacement { tracks, displaced, displaced_by_paid: displaced };
+        assert_eq!((contest.contested(), contest.displacement(&contest.winners)), (contested, displacement), "{case}");
         assert_eq!((contest.outranked(), contest.keeps_out()), (displaced as usize, contested > displaced as usize));
     }
 }
@@ -53,7 +53,7 @@ fn a_cutoff_counts_the_boosts_of_the_other_candidates() {
 #[test]
 fn the_highest_price_gets_a_shared_track_only_if_its_own_boost_is_enough() {
     for (score, winner) in [(0.15, 9), (0.14, 3)] {
-        let bids = [bid(3, 0.5), Offer { campaign: 9, price_micros: 6, ..bid(3, score) }];
+        let bids = [bid(3, 0.5), Bid { campaign: 9, price_micros: 6, ..bid(3, score) }];
         let contest = of_length(3).contest(&RELEVANCES, &bids, 9, |_| false);
         assert_eq!(contest.winners.iter().map(|bid| bid.campaign).collect::<Vec<_>>(), [winner]);
     }
@@ -81,7 +81,7 @@ fn a_caller_may_send_its_cutoff_without_the_tracks_of_its_slate() {
 #[test]
 fn opt_ins_take_only_what_paid_winners_leave() {
     // The slate has the tracks 0 to 3, and the opt-ins raise the tracks 4 and 5 to 1.2 and 1.0.
-    let opt_ins = [Offer { campaign: 9, ..bid(4, 1.0) }, Offer { campaign: 9, ..bid(5, 1.0) }];
+    let opt_ins = [Bid { campaign: 9, ..bid(4, 1.0) }, Bid { campaign: 9, ..bid(5, 1.0) }];
     for (case, paid, spared, room, slate, costs) in [
         ("opt-ins alone", None, &[][..], 9, [0, 1, 4, 5], [0.4, 0.4]),
         ("an opted-in track stays", None, &[3], 9, [0, 4, 5, 3], [0.6, 0.6]),
@@ -117,7 +117,7 @@ proptest! {
         let relevances: Vec<f64> = candidates.iter().map(|(relevance, ..)| f64::from(*relevance)).collect();
         let organic = Organic::new(SlateRule { length, ..SlateRule::default() }, &relevances);
         let is_organic = |position: u32| organic.contains(position, relevances[position as usize]);
-        let [paid, opt_ins]: [Vec<Offer>; 2] = [0, 1].map(|kind| {
+        let [paid, opt_ins]: [Vec<Bid>; 2] = [0, 1].map(|kind| {
             let outside = (0..).zip(&candidates).filter(|(position, _)| !is_organic(*position));
             outside.filter_map(|(position, (.., scores))| Some(bid(position, scores[kind]?))).collect()
         });

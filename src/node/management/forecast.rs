@@ -21,8 +21,8 @@ use andante_campaign::{
 use andante_cluster::NodeId;
 use andante_machine::sort::CollectMap as _;
 use andante_router::{
+    ListenerCosts,
     forecast_counts::Counters,
-    listener_cost::ListenerCosts,
     peer::v1::ReadCounts,
     topology::{Entry, Topology},
 };
@@ -443,5 +443,10 @@ fn bystander(cell: &Cell, nodes: usize) -> Bystander {
     let of_credit = credit.max(0.0) / settings.end_ms.saturating_sub(at_ms).max(1) as f32;
     // Rounding keeps a label from computing the budget of a rival.
     let wins_per_ms = f64::from((credit_per_ms + of_credit) * uses_of_credit(nodes)).log2().ceil().exp2();
-    Bystander { bidder, boost, wins_per_ms, protects: settings.goal == GoalKind::OptIn || weights.spares > 0.0 }
+    Bystander {
+        bidder,
+        boost,
+        wins_per_ms,
+        protects: settings.goal == GoalKind::OptIn || weights.protection_credit > 0.0,
+    }
 }

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use andante_actor::cell::Cell;
-use andante_campaign::{controller::sharing::Report, proto::Holder};
+use andante_campaign::{controller::sharing::TrafficUpdate, proto::Holder};
 
 use super::{answer::answer, this_node, wire};
 use crate::{peer::v1, topology::Topology};
 
 /// The reports that a call carries, each with its cell.
-pub(crate) struct Carried(Vec<(Arc<Cell>, Report)>);
+pub(crate) struct Carried(Vec<(Arc<Cell>, TrafficUpdate)>);
 
 impl Carried {
     /// Adds the reports of those `cells` that have one to the request.

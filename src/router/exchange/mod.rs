@@ -29,7 +29,7 @@ use andante_actor::{
 };
 use andante_base::feature;
 use andante_campaign::{
-    controller::sharing::Report,
+    controller::sharing::TrafficUpdate,
     proto::{Holder, Shrink},
 };
 use andante_cluster::{NodeId, ShardId};
@@ -69,7 +69,7 @@ pub struct Exchange {
 /// A report that waits for the leader's answer.
 struct Sent {
     cell: Arc<Cell>,
-    report: Report,
+    report: TrafficUpdate,
     shrinks: Vec<Shrink>,
 }
 

@@ -2,7 +2,7 @@
 
 use andante_actor::cell::{Cell, Granted, HolderState, LeaderAnswer, OffTarget};
 use andante_campaign::{
-    controller::{grants::Current, sharing::Report},
+    controller::{grants::Current, sharing::TrafficUpdate},
     explain::{Losses, LostReason},
     pacing::{SAMPLES, StepInput},
     proto::{Holder, Shrink},
@@ -34,18 +34,18 @@ fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 13] {
 }
 
 /// A cell's report, with the facts that only the leader's cell reads.
-pub(super) fn cell_to_wire(cell: &Cell, report: &Report, shrinks: &[Shrink], now_ms: u64) -> v1::CellReport {
+pub(super) fn cell_to_wire(cell: &Cell, report: &TrafficUpdate, shrinks: &[Shrink], now_ms: u64) -> v1::CellReport {
     let wire = report_to_wire((cell.key, cell.incarnation), report, shrinks, cell.off_target(now_ms));
     v1::CellReport { qualities_digest: cell.view().qualities.digest(), ..wire }
 }
 
 fn report_to_wire(
     (campaign, incarnation): (u64, u32),
-    report: &Report,
+    report: &TrafficUpdate,
     shrinks: &[Shrink],
     off_target: Option<OffTarget>,
 ) -> v1::CellReport {
-    let Report { holder, current, newest, runs_out, seen } = report;
+    let TrafficUpdate { holder, current, newest, runs_out, seen } = report;
     let mut counts = v1::Seen {
         opportunities: seen.opportunities,
         value_sum: seen.value_sum,
@@ -94,7 +94,7 @@ pub(super) fn off_target_from_wire(report: &v1::CellReport) -> Option<OffTarget>
 }
 
 /// The report of a cell on this `node`.
-pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
+pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> TrafficUpdate {
     let v1::CellReport { cell_epoch, number, issued, newest_epoch, newest_number, .. } = report;
     let mut counts = report.seen.unwrap_or_default();
     let mut ratios = [0.0; SAMPLES];
@@ -102,7 +102,7 @@ pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> Report {
     let mut lost = Losses::default();
     losses(&mut counts).into_iter().for_each(|(reason, count)| lost[reason] = *count);
     let number_or = |value: f64| if value.is_finite() { value.max(0.0) } else { 0.0 };
-    Report {
+    TrafficUpdate {
         holder: Holder { cell_epoch, ..node },
         current: (number > 0).then_some(Current { number, issued }),
         newest: (newest_epoch, newest_number),
@@ -266,7 +266,7 @@ mod tests {
         }
         let mut ratios = [0.0; SAMPLES];
         ratios[..2].copy_from_slice(&[0.5, 0.25]);
-        let report = Report {
+        let report = TrafficUpdate {
             holder: Holder { node_id: 2, boot_id: 3, cell_epoch: 4 },
             current: Some(Current { number: 7, issued: 9 }),
             newest: (4, 7),

@@ -3,18 +3,23 @@
 
 use andante_api::{hold_out, v1};
 use andante_base::{rpc::Pool, work::Counted};
-use andante_campaign::merge::Offer;
+use andante_campaign::merge::Bid;
 use tokio::time::Instant;
 
 use super::{call::SlateCall, candidates::Candidates, reply::Scored};
 use crate::router::Router;
 
 impl Router {
-    /// Builds the slate of a valid request before `deadline`. It gives up its `place` among the scores before it waits for
+    /// Builds the slate of a valid request before `deadline`. It gives up its `permit` among the scores before it waits for
     /// an allowance, so that waiting calls do not keep out the others.
-    pub async fn build_slate(&self, call: &SlateCall, place: Counted<'_>, deadline: Instant) -> v1::BuildSlateResponse {
-        let scored = self.score_everywhere(&call.score, deadline).await;
-        drop(place);
+    pub async fn build_slate(
+        &self,
+        call: &SlateCall,
+        permit: Counted<'_>,
+        deadline: Instant,
+    ) -> v1::BuildSlateResponse {
+        let scored = self.run_score(&call.score, deadline).await;
+        drop(permit);
         let mut results = vec![v1::ClaimResult::default(); scored.quotes.len()];
         if !results.is_empty() {
             self.claim_winners(call, &scored, &mut results, deadline).await;
@@ -44,8 +49,8 @@ impl Router {
         };
         let mut open: Vec<_> = scored.quotes.iter().copied().enumerate().collect();
         open.sort_by(|(one, _), (other, _)| boosted(*other).total_cmp(&boosted(*one)));
-        let place = self.workload.admit_counted(Pool::Claims, 1);
-        let deadline = if place.is_ok() { deadline } else { Instant::now() };
+        let permit = self.workload.admit_counted(Pool::Claims, 1);
+        let deadline = if permit.is_ok() { deadline } else { Instant::now() };
         self.claim_open(&claim, open, results, deadline).await;
         for (offer, result) in scored.response.offers.iter().zip(results) {
             self.topology.metrics.claim(result.status());
@@ -61,7 +66,7 @@ fn finish(scored: Scored, results: Vec<v1::ClaimResult>) -> v1::BuildSlateRespon
     let Scored { response, candidates, organic, contest, winners, .. } = scored;
     let contest = contest.expect("a valid request has a slate length");
     let is_played = |result: &v1::ClaimResult| result.placement.as_ref().is_some_and(|placement| !placement.hold_out);
-    let played: Vec<Offer> =
+    let played: Vec<Bid> =
         winners.into_iter().zip(&results).filter(|(_, result)| is_played(result)).map(|(winner, _)| winner).collect();
     let positions = contest.slate(&candidates.relevances, &played);
     let valid = |position: u32| track(&candidates, position as usize, candidates.relevances[position as usize]);
@@ -146,7 +151,7 @@ mod tests {
         for (candidate, relevance) in (0..).zip(relevances) {
             if !relevance.is_nan() && !organic.contains(candidate, *relevance) && below(2) == 0 {
                 let score = (1 + below(1 << 20)) as f64 / f64::from(1 << 20);
-                let bid = Offer { candidate, place: 0, campaign: candidate.into(), score, price_micros: 1, chance: 0 };
+                let bid = Bid { candidate, entry: 0, campaign: candidate.into(), score, price_micros: 1, chance: 0 };
                 bids[below(2) as usize].push(bid);
             }
         }

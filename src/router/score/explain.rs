@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use andante_actor::cell::{BidTerms, Cell, Standing};
+use andante_actor::cell::{BidContext, Cell, Standing};
 use andante_api::v1::{self, DecisionReason};
-use andante_campaign::{goal::GoalKind, merge::Offer, score::Intent};
+use andante_campaign::{goal::GoalKind, merge::Bid, score::Intent};
 
 use super::{scoring::Scoring, winners::Placing};
 use crate::topology::Entry;
@@ -87,10 +87,10 @@ fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Ce
     if is_opt_in && query.opt_ins.terms().is_err() {
         return (0.0, f64::MAX);
     }
-    let Some(awarded) = &placing.awarded else { return cell.steady_bid(query, scoring.terms, (track, relevance)) };
+    let Some(awarded) = &placing.awarded else { return cell.steady_bid(query, scoring.context, (track, relevance)) };
     let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
-    let terms = BidTerms { cutoff: standing(&awarded.contest, position as u32).cutoff, ..scoring.terms };
-    let (score, needed) = cell.steady_bid(query, terms, (track, relevance));
+    let context = BidContext { cutoff: standing(&awarded.contest, position as u32).cutoff, ..scoring.context };
+    let (score, needed) = cell.steady_bid(query, context, (track, relevance));
     (if scoring.organic.contains(position as u32, relevance) { 0.0 } else { score }, needed)
 }
 
@@ -115,8 +115,8 @@ impl Decided<'_> {
 /// The reason and the score by candidate and campaign. Later entries replace earlier ones.
 fn known_decisions<L>(scoring: &Scoring<L>, placing: &Placing) -> BTreeMap<(u32, u64), (DecisionReason, f64)> {
     let intent = scoring.query.intent;
-    let with_score = |offer: &Offer, reason| ((offer.candidate, offer.campaign), (reason, offer.score));
-    let winners: Vec<&Offer> = match intent {
+    let with_score = |offer: &Bid, reason| ((offer.candidate, offer.campaign), (reason, offer.score));
+    let winners: Vec<&Bid> = match intent {
         Intent::Slots => placing.placed.iter().map(|(offer, _)| offer).collect(),
         Intent::Preview | Intent::Offers => placing.shown.iter().collect(),
     };

@@ -11,9 +11,9 @@ use std::{
     iter::repeat,
 };
 
-use andante_actor::cell::Bid;
+use andante_actor::cell::PricedScore;
 use andante_api::v1::MissingReason;
-use andante_campaign::{explain::LostReason, goal::GoalKind, key_hash::KeyState, merge::Offer, score::Intent};
+use andante_campaign::{explain::LostReason, goal::GoalKind, key_hash::KeyState, merge::Bid, score::Intent};
 use andante_cluster::{NodeId, ShardId};
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Duration, Instant};
@@ -64,7 +64,7 @@ type NodeShards = BTreeMap<NodeId, ShardSet>;
 struct FanOut<'a> {
     router: &'a Router,
     scoring: Scoring<'a, TrackEntries>,
-    offers: Vec<Offer>,
+    offers: Vec<Bid>,
     /// Where each shard was scored; a shard without a route was scored on this node.
     routes: BTreeMap<ShardId, Route>,
     /// Shards that were requested twice.
@@ -140,7 +140,7 @@ impl<'a> FanOut<'a> {
 
     /// The part of the request for the node that leads these shards.
     fn part(&self, shards: ShardSet) -> NodePart {
-        let terms = self.scoring.terms;
+        let context = self.scoring.context;
         let mut part = NodePart {
             shards,
             request: peer::ScoreRequest {
@@ -151,11 +151,11 @@ impl<'a> FanOut<'a> {
                 offers: self.scoring.query.intent == Intent::Offers,
                 typical_relevance: self.scoring.query.typical_relevance,
                 seed: self.scoring.query.seed,
-                cutoff: terms.has_slate.then_some(terms.cutoff),
-                slot_cutoff: terms.cutoff,
-                has_choice: terms.has_choice,
-                ceiling: terms.ceiling.boost,
-                usual_price_micros: terms.ceiling.usual_micros,
+                cutoff: context.has_slate.then_some(context.cutoff),
+                slot_cutoff: context.cutoff,
+                has_choice: context.has_choice,
+                ceiling: context.ceiling.boost,
+                usual_price_micros: context.ceiling.usual_micros,
                 opt_in: self.scoring.query.opt_ins.terms().ok().map(|terms| peer::OptInTerms {
                     ceiling: terms.ceiling,
                     floor_share: terms.floor_share,
@@ -234,12 +234,12 @@ impl<'a> FanOut<'a> {
         for (((candidate, campaign), score), price_micros) in offers.zip(prices) {
             let Some(candidate) = part.candidates.get(*candidate as usize) else { continue };
             let entries = self.scoring.entries(*candidate as usize);
-            let Ok(place) = entries.binary_search_by_key(campaign, Entry::key) else { continue };
-            let bid = Bid { score: *score, price_micros };
-            let offer = offer(&self.scoring.query, (*candidate, place as u32), *campaign, bid);
-            let route = self.routes.get(&entries[place].shard());
+            let Ok(position) = entries.binary_search_by_key(campaign, Entry::key) else { continue };
+            let bid = PricedScore { score: *score, price_micros };
+            let offer = offer(&self.scoring.query, (*candidate, position as u32), *campaign, bid);
+            let route = self.routes.get(&entries[position].shard());
             if score.is_finite() && *score > 0.0 && route == Some(&Route::Remote(node)) {
-                let is_opt_in = entries[place].cell.view().settings.goal == GoalKind::OptIn;
+                let is_opt_in = entries[position].cell.view().settings.goal == GoalKind::OptIn;
                 match self.scoring.auction.as_mut().filter(|_| is_opt_in) {
                     Some(auction) => auction.opt_in_offers.push(offer),
                     None => self.offers.push(offer),
@@ -263,7 +263,7 @@ impl<'a> FanOut<'a> {
             if !placing.waits_for_leaders() {
                 break;
             }
-            let mut calls: BTreeMap<NodeId, Vec<Offer>> = BTreeMap::new();
+            let mut calls: BTreeMap<NodeId, Vec<Bid>> = BTreeMap::new();
             for offer in std::mem::take(&mut placing.at_leaders) {
                 match self.issuer(&offer).filter(|node| !unresponsive.contains(node)) {
                     Some(node) => calls.entry(node).or_default().push(offer),
@@ -291,7 +291,7 @@ impl<'a> FanOut<'a> {
     }
 
     /// The node to ask for the token of a winner for which this node has none.
-    fn issuer(&self, offer: &Offer) -> Option<NodeId> {
+    fn issuer(&self, offer: &Bid) -> Option<NodeId> {
         let entry = self.scoring.entry(offer)?;
         match self.route(entry) {
             Route::Remote(node) => Some(node),
@@ -303,9 +303,9 @@ impl<'a> FanOut<'a> {
     async fn take_remotely(
         &self,
         node: NodeId,
-        offers: Vec<Offer>,
+        offers: Vec<Bid>,
         until: Instant,
-    ) -> (NodeId, Vec<Offer>, Result<peer::TakeResponse, CallError>) {
+    ) -> (NodeId, Vec<Bid>, Result<peer::TakeResponse, CallError>) {
         let mut request = peer::TakeRequest {
             listener: self.scoring.query.listener,
             surface: self.scoring.query.surface,
@@ -328,7 +328,7 @@ impl<'a> FanOut<'a> {
         (node, offers, result)
     }
 
-    fn take_tokens(&self, offers: Vec<Offer>, response: peer::TakeResponse, placing: &mut Placing) {
+    fn take_tokens(&self, offers: Vec<Bid>, response: peer::TakeResponse, placing: &mut Placing) {
         let mut taken = response.taken.into_iter();
         for offer in offers {
             match taken.next().and_then(Token::from_peer) {

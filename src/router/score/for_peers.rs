@@ -2,7 +2,7 @@
 
 use std::iter::repeat;
 
-use andante_actor::cell::{BidTerms, OptInAccess, ScoreQuery};
+use andante_actor::cell::{BidContext, OptInAccess, ScoreQuery};
 use andante_api::CANDIDATES_MAX;
 use andante_campaign::{explain::LostReason, listener_cost::Ceiling, opt_in::OptInTerms, score::Intent};
 use andante_cluster::ShardId;
@@ -55,7 +55,7 @@ impl Router {
         };
         let query = ScoreQuery { typical_relevance, skip_margin, opt_ins, seed: request.seed, ..query };
         let ceiling = Ceiling { boost: request.ceiling, usual_micros: request.usual_price_micros };
-        let terms = BidTerms {
+        let context = BidContext {
             has_slate: request.cutoff.is_some(),
             cutoff: request.cutoff.unwrap_or(request.slot_cutoff),
             ceiling,
@@ -69,7 +69,7 @@ impl Router {
                 if self.blocked.stops(&cell.view().settings.owner, *track) {
                     continue;
                 }
-                if let Some(bid) = cell.bid_alone(&query, terms, (*track, *relevance)) {
+                if let Some(bid) = cell.bid_alone(&query, context, (*track, *relevance)) {
                     if intent == Intent::Offers {
                         cell.traffic().offered();
                     }

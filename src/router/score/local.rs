@@ -7,7 +7,7 @@ use andante_actor::{
 };
 use andante_api::v1::MissingReason;
 use andante_base::feature;
-use andante_campaign::{guardrails::listener_room, merge::Offer, score::Intent, token::listener_hash};
+use andante_campaign::{guardrails::listener_room, merge::Bid, score::Intent, token::listener_hash};
 use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ pub(super) enum LocalScore<'a> {
 /// How far a request is.
 pub(super) enum Found {
     /// The bids of this node. Other nodes score some of the shards.
-    Offers(Vec<Offer>),
+    Offers(Vec<Bid>),
     /// The winners so far. Some of them need a token from their leader.
     Winners(Box<Placing>),
 }
@@ -57,14 +57,18 @@ impl Router {
         let source = slate::source(request, surface.hash);
         let limits = settings.limits(&request.surface, self.feature_level());
         let explains = request.explain || self.decision_log.samples(listener);
-        let (terms, auction, opt_ins) = if organic.has_slate() {
+        let (context, auction, opt_ins) = if organic.has_slate() {
             let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
             let mut auction = Auction::new(&organic, ceiling, settings.protect_rivals);
             let is_exact = explains || request.dry_run || intent(request) == Intent::Preview;
             auction.passes_out_of_reach = !is_exact && self.feature_level() >= feature::OUT_OF_REACH;
-            (auction.terms, Some(auction), opt_ins.into())
+            (auction.context, Some(auction), opt_ins.into())
         } else {
-            (self.unmeasured_terms(source, limits, intent(request), &candidates.relevances), None, OptInAccess::NoSlate)
+            (
+                self.unmeasured_context(source, limits, intent(request), &candidates.relevances),
+                None,
+                OptInAccess::NoSlate,
+            )
         };
         let query = ScoreQuery {
             typical_relevance: if request.dry_run {
@@ -102,7 +106,7 @@ impl Router {
             candidates,
             organic,
             auction,
-            terms,
+            context,
             skipped,
             promoted_share: settings.promoted_share,
             listener_room: listener_room(settings.listener_cap, request.promoted_recently),

@@ -6,7 +6,7 @@ use andante_actor::cell::Standing;
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     goal::GoalKind,
-    merge::{Offer, Selection},
+    merge::{Bid, Selection},
     propensity::{Choice, Field},
     score::{Intent, need},
 };
@@ -58,7 +58,7 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
             if is_taken || is_withdrawn || !depends_on_chance(reason) {
                 return 0.0;
             }
-            let (admitted, price_micros, score_at) = cell.bid_by_draw(query, scoring.terms, (track, relevance));
+            let (admitted, price_micros, score_at) = cell.bid_by_draw(query, scoring.context, (track, relevance));
             let won = if is_opt_in { &opt_ins } else { &paid }.probability(candidate, cell.key, price_micros, score_at);
             if won > 0.0 && (bidders.contains(&cell.key) || cell.can_deliver(query)) { admitted * won } else { 0.0 }
         };
@@ -71,7 +71,7 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
 }
 
 /// The bids that have competed in the round of the paid campaigns, and in that of the opt-ins.
-fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> [Vec<Offer>; 2] {
+fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> [Vec<Bid>; 2] {
     let decided_as = |reason: DecisionReason| -> BTreeSet<(u32, u64)> {
         decided.iter().filter(|one| one.reason == reason).map(|one| (one.position as u32, one.cell.key)).collect()
     };
@@ -82,14 +82,14 @@ fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[D
         return [bids.copied().collect(), Vec::new()];
     };
     let left_to_opt_ins = decided_as(DecisionReason::OwnOptIn);
-    let has_competed = |bid: &Offer| {
+    let has_competed = |bid: &Bid| {
         !awarded.withdrawn.contains(&bid.campaign) && !left_to_opt_ins.contains(&(bid.candidate, bid.campaign))
     };
-    let paid = auction.bids.iter().filter(|(.., bid)| !bid.is_opt_in()).filter_map(|&(candidate, place, bid)| {
-        let campaign = scoring.entries(candidate as usize)[place as usize].key();
-        bid.offer(&scoring.query, (candidate, place), campaign)
+    let paid = auction.bids.iter().filter(|(.., bid)| !bid.is_opt_in()).filter_map(|&(candidate, entry, bid)| {
+        let campaign = scoring.entries(candidate as usize)[entry as usize].key();
+        bid.offer(&scoring.query, (candidate, entry), campaign)
     });
-    let is_free = |bid: &&Offer| Standing::of(&awarded.contest, bid.candidate).winner.is_none();
+    let is_free = |bid: &&Bid| Standing::of(&awarded.contest, bid.candidate).winner.is_none();
     [paid.filter(has_competed).collect(), auction.opt_in_offers.iter().filter(is_free).copied().collect()]
 }
 

@@ -3,7 +3,7 @@
 use andante_api::v1;
 use andante_campaign::{
     goal::GoalKind,
-    merge::Offer,
+    merge::Bid,
     quote::{QUOTE_LIFE_MS, Quote, expiry_s, quoted_score},
     score::Intent,
     slate::{Contest, Organic},
@@ -25,7 +25,7 @@ pub(super) struct Scored<'a> {
     pub(super) organic: Organic,
     pub(super) contest: Option<Contest>,
     /// If the node builds the slate, the bid and the quote of each offer in the response.
-    pub(super) winners: Vec<Offer>,
+    pub(super) winners: Vec<Bid>,
     pub(super) quotes: Vec<Quote<'a>>,
 }
 
@@ -69,7 +69,7 @@ impl Router {
         let mut slate = Vec::new();
         let mut listener_cost = 0.0;
         if let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) {
-            let placed: Vec<Offer> = placing.placed.iter().map(|(offer, _)| *offer).collect();
+            let placed: Vec<Bid> = placing.placed.iter().map(|(offer, _)| *offer).collect();
             let has_slots = scoring.query.intent == Intent::Slots;
             listener_cost = scoring.measure(self, auction, awarded, if has_slots { &placed } else { &placing.shown });
             if has_slots && scoring.request.cutoff == 0.0 {
@@ -80,7 +80,7 @@ impl Router {
                 offers.sort_unstable_by_key(|offer| offer.candidate);
             }
         }
-        let placement = |(offer, token): (Offer, Token)| v1::Placement {
+        let placement = |(offer, token): (Bid, Token)| v1::Placement {
             track_id: scoring.candidates.track_id(offer.candidate as usize).into(),
             campaign: scoring.entry(&offer).map(Entry::name).unwrap_or_default(),
             score: offer.score,
@@ -121,7 +121,7 @@ impl Router {
     fn offers<'a, L: AsRef<[Entry]>>(
         &self,
         scoring: &Scoring<'a, L>,
-        winners: &mut Vec<Offer>,
+        winners: &mut Vec<Bid>,
     ) -> (Vec<v1::Offer>, Vec<Quote<'a>>) {
         let query = &scoring.query;
         let builds_slate = scoring.candidates.builds_slate();
@@ -168,9 +168,9 @@ impl Router {
 }
 
 /// The field `scores` of the reply. `shown` is sorted by candidate.
-fn scores<L: AsRef<[Entry]>>(scoring: &Scoring<L>, shown: &[Offer]) -> Vec<v1::CandidateScore> {
+fn scores<L: AsRef<[Entry]>>(scoring: &Scoring<L>, shown: &[Bid]) -> Vec<v1::CandidateScore> {
     let candidates = &scoring.candidates;
-    let score = |position: usize, offer: Option<&Offer>| v1::CandidateScore {
+    let score = |position: usize, offer: Option<&Bid>| v1::CandidateScore {
         track_id: candidates.track_id(position).into(),
         score: offer.map_or(0.0, |offer| offer.score),
         campaign: offer.and_then(|offer| scoring.entry(offer)).map(Entry::name).unwrap_or_default(),

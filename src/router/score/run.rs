@@ -23,10 +23,10 @@ impl Router {
 
     /// Like [`Router::score`], for a request as the handler decodes it.
     pub async fn score_call(&self, call: &ScoreCall, deadline: Instant) -> v1::ScoreResponse {
-        self.score_everywhere(call, deadline).await.response
+        self.run_score(call, deadline).await.response
     }
 
-    pub(super) async fn score_everywhere<'a>(&'a self, call: &'a ScoreCall, deadline: Instant) -> Scored<'a> {
+    pub(super) async fn run_score<'a>(&'a self, call: &'a ScoreCall, deadline: Instant) -> Scored<'a> {
         let request = &call.fields;
         let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
         if intent(request) != Intent::Preview {

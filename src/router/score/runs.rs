@@ -19,7 +19,7 @@ const RUN_MIN: usize = 8;
 pub(super) struct Run<'a> {
     pub(super) candidate: usize,
     /// The place of the first entry in the candidate's list.
-    pub(super) first_place: u32,
+    pub(super) first_entry: u32,
     pub(super) entries: &'a [Entry],
 }
 
@@ -73,7 +73,7 @@ impl<'a> Runs<'a> {
         }
         self.next = if at + 1 < self.lists.len() { (pass, at + 1) } else { (pass + 1, 0) };
         let places = places(list.len(), pass, self.passes);
-        Some(Run { candidate, first_place: places.start as u32, entries: &list[places] })
+        Some(Run { candidate, first_entry: places.start as u32, entries: &list[places] })
     }
 }
 

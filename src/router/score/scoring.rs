@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use andante_actor::{
     auction::Auction,
-    cell::{Bid, BidTerms, Cell, ScoreQuery},
+    cell::{BidContext, Cell, PricedScore, ScoreQuery},
 };
 use andante_api::v1::{self, DecisionReason};
 use andante_base::blocked::OwnerBlocks;
 use andante_campaign::{
-    merge::{Offer, chance},
+    merge::{Bid, chance},
     score::Intent,
     slate::Organic,
 };
@@ -42,7 +42,7 @@ pub(super) struct Scoring<'a, L> {
     pub(super) organic: Organic,
     /// Present if the request says where its slate ends.
     pub(super) auction: Option<Auction>,
-    pub(super) terms: BidTerms,
+    pub(super) context: BidContext,
     /// The sorted hashes of the tracks that the listener has skipped.
     pub(super) skipped: Vec<u64>,
     /// The cluster's promoted share, and how many more promoted tracks the listener may have.
@@ -68,23 +68,23 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     }
 
     /// The campaign behind an offer.
-    pub(super) fn entry(&self, offer: &Offer) -> Option<&Entry> {
-        self.entries(offer.candidate as usize).get(offer.place as usize)
+    pub(super) fn entry(&self, offer: &Bid) -> Option<&Entry> {
+        self.entries(offer.candidate as usize).get(offer.entry as usize)
     }
 
     /// The score that the reply shows for a bid of this campaign. Without a slate, bids compete before the ceiling applies.
     pub(super) fn shown_score(&self, cell: &Cell, score: f64) -> f64 {
-        if self.terms.has_slate || self.terms == BidTerms::OPEN {
+        if self.context.has_slate || self.context == BidContext::OPEN {
             score
         } else {
-            score.min(cell.view().ceiling(self.terms))
+            score.min(cell.view().ceiling(self.context))
         }
     }
 
     /// Appends the bids of this node's cells in the shards that `is_local` accepts. The auction keeps those of opt-ins.
     pub(super) fn collect_bids(
         &mut self,
-        offers: &mut Vec<Offer>,
+        offers: &mut Vec<Bid>,
         mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
     ) {
         let query = &self.query;
@@ -92,15 +92,15 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         let mut runs = Runs::of(&self.lists, self.needs_preload);
         offers.reserve(runs.bids());
         self.auction.iter_mut().for_each(|auction| auction.bids.reserve(runs.bids()));
-        while let Some(Run { candidate: i, first_place, entries }) = runs.next(|candidate, cell| {
+        while let Some(Run { candidate: i, first_entry, entries }) = runs.next(|candidate, cell| {
             self.auction.as_ref().is_none_or(|auction| auction.reads(cell, self.candidates.relevances[candidate]))
         }) {
             let track = self.candidates.tracks[i];
             let relevance = self.candidates.relevances[i];
             let excluded = self.why_excluded(i);
             let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
-            for (place, entry) in
-                (first_place..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
+            for (position, entry) in
+                (first_entry..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
             {
                 let bid = match (excluded, &mut self.auction) {
                     _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
@@ -109,12 +109,12 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     (Some(DecisionReason::Organic), _) => Err(entry.cell.pass_organic(query, track, is_dry_run)),
                     (Some(reason), _) => Err(reason),
                     (None, Some(auction)) => {
-                        auction.bid(query, &entry.cell, (i as u32, place), (track, relevance), is_dry_run)
+                        auction.bid(query, &entry.cell, (i as u32, position), (track, relevance), is_dry_run)
                     }
                     (None, None) => entry
                         .cell
-                        .bid_without_slate(query, self.terms, (track, relevance), is_dry_run)
-                        .map(|bid| Some(offer(query, (i as u32, place), entry.key(), bid))),
+                        .bid_without_slate(query, self.context, (track, relevance), is_dry_run)
+                        .map(|bid| Some(offer(query, (i as u32, position), entry.key(), bid))),
                 };
                 match bid {
                     Ok(offer) => offers.extend(offer),
@@ -149,7 +149,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             candidates,
             organic,
             auction,
-            terms,
+            context,
             skipped,
             promoted_share,
             listener_room,
@@ -169,7 +169,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
             candidates,
             organic,
             auction,
-            terms,
+            context,
             skipped,
             promoted_share,
             listener_room,
@@ -192,8 +192,8 @@ pub(super) fn intent(request: &v1::ScoreRequest) -> Intent {
     }
 }
 
-/// The offer of the campaign that has this place among those of the candidate at this position.
-pub(super) fn offer(query: &ScoreQuery, (candidate, place): (u32, u32), campaign: u64, bid: Bid) -> Offer {
-    let Bid { score, price_micros } = bid;
-    Offer { candidate, place, campaign, score, price_micros, chance: chance(query.seed, campaign) }
+/// The offer of the campaign that has this position among those of the candidate at this position.
+pub(super) fn offer(query: &ScoreQuery, (candidate, position): (u32, u32), campaign: u64, bid: PricedScore) -> Bid {
+    let PricedScore { score, price_micros } = bid;
+    Bid { candidate, entry: position, campaign, score, price_micros, chance: chance(query.seed, campaign) }
 }

@@ -1,14 +1,14 @@
 //! Passes a request that says where its slate ends to the auction, and turns the result into parts of the reply.
 
 use andante_actor::{
-    auction::{Auction, Awarded, Lot},
-    cell::{BidTerms, Cell},
+    auction::{Auction, AuctionRequest, Awarded},
+    cell::{BidContext, Cell},
 };
 use andante_api::v1;
 use andante_base::records::SurfaceCost;
 use andante_campaign::{
     listener_cost::{Limits, Usage},
-    merge::Offer,
+    merge::Bid,
     score::Intent,
     slate::{Organic, Protection, SlateRule},
 };
@@ -35,36 +35,36 @@ impl Router {
         self.listener_costs.sample(limits, self.topology.clock.monotonic_ms(), &self.topology.metrics)
     }
 
-    /// The terms of a request that does not say where its slate ends. Its slots are judged as if its slate were as long as
+    /// The bids' context for a request that does not say where its slate ends. Its slots are judged as if its slate were as long as
     /// the measured ones of its surface.
-    pub(super) fn unmeasured_terms(
+    pub(super) fn unmeasured_context(
         &self,
         source: Source,
         limits: Option<Limits>,
         intent: Intent,
         relevances: &[f64],
-    ) -> BidTerms {
+    ) -> BidContext {
         let Some((ceiling, length)) = self.listener_costs.unmeasured(source, limits, intent != Intent::Preview) else {
-            return BidTerms::OPEN;
+            return BidContext::OPEN;
         };
         let cutoff = match intent {
             Intent::Slots => Organic::new(SlateRule { length, ..SlateRule::default() }, relevances).cutoff(),
             Intent::Offers | Intent::Preview => 0.0,
         };
-        BidTerms { cutoff, ceiling, ..BidTerms::OPEN }
+        BidContext { cutoff, ceiling, ..BidContext::OPEN }
     }
 }
 
 impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     /// Lets at most `room` winners enter the slate, if the request has an auction.
-    pub(super) fn award(&self, offers: &[Offer], room: usize) -> Option<Awarded> {
+    pub(super) fn award(&self, offers: &[Bid], room: usize) -> Option<Awarded> {
         let is_barred = |position: u32, cell: &Cell| {
             let track = self.candidates.tracks[position as usize];
             let blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
             blocks.is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
                 || self.skipped.binary_search(&track).is_ok()
         };
-        let lot = Lot {
+        let request = AuctionRequest {
             is_barred: &is_barred,
             query: &self.query,
             organic: &self.organic,
@@ -73,11 +73,11 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
             is_dry_run: self.request.dry_run,
             explains: self.explains,
         };
-        Some(self.auction.as_ref()?.award(&lot, |candidate| self.entries(candidate as usize), offers, room))
+        Some(self.auction.as_ref()?.award(&request, |candidate| self.entries(candidate as usize), offers, room))
     }
 
     /// Counts the slate in which these winners are played, and returns its cost.
-    pub(super) fn measure(&self, router: &Router, auction: &Auction, awarded: &Awarded, played: &[Offer]) -> f64 {
+    pub(super) fn measure(&self, router: &Router, auction: &Auction, awarded: &Awarded, played: &[Bid]) -> f64 {
         let mut slate = auction.cost(awarded, &self.candidates.relevances, played);
         if self.query.intent == Intent::Offers {
             let v1::OfferUsage { offers, offered_cost, used, used_cost } =
@@ -92,10 +92,10 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     }
 
     /// The offers that keep the protected tracks in the slate while these winners enter it.
-    pub(super) fn protections(&self, awarded: &Awarded, entering: &[Offer]) -> Vec<v1::Offer> {
+    pub(super) fn protections(&self, awarded: &Awarded, entering: &[Bid]) -> Vec<v1::Offer> {
         let offer = |Protection { candidate, score, is_against_opt_ins }| {
-            let (_, place) = awarded.protected.iter().find(|(position, _)| *position == candidate)?;
-            let settings = &*self.entries(candidate as usize)[*place].cell.view().settings;
+            let (_, entry) = awarded.protected.iter().find(|(position, _)| *position == candidate)?;
+            let settings = &*self.entries(candidate as usize)[*entry].cell.view().settings;
             Some(v1::Offer {
                 candidate,
                 track_id: self.candidates.track_id(candidate as usize).into(),
@@ -111,7 +111,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     }
 
     /// The tracks to play. Candidates with an invalid relevance fill a slate that would otherwise be too short.
-    pub(super) fn slate(&self, awarded: &Awarded, played: &[Offer]) -> Vec<String> {
+    pub(super) fn slate(&self, awarded: &Awarded, played: &[Bid]) -> Vec<String> {
         let candidates = &self.candidates;
         let valid = awarded.contest.slate(&candidates.relevances, played).into_iter().map(|position| position as usize);
         valid.chain(candidates.invalid()).take(self.organic.length()).map(|at| candidates.track_id(at).into()).collect()

@@ -6,7 +6,7 @@ use andante_api::v1;
 use andante_campaign::{
     explain::LostReason,
     guardrails::{max_placements, slate_placements},
-    merge::{Offer, Selection, best_per_candidate},
+    merge::{Bid, Selection, best_per_candidate},
     score::Intent,
     token::Origin,
 };
@@ -22,20 +22,20 @@ pub(super) struct Placing {
     /// Why the other offers lose.
     pub(super) lost: LostReason,
     /// The bids whose scores the reply shows, in the order of their candidates. With offers, these are the offers.
-    pub(super) shown: Vec<Offer>,
+    pub(super) shown: Vec<Bid>,
     /// The winners that got a token.
-    pub(super) placed: Vec<(Offer, Token)>,
+    pub(super) placed: Vec<(Bid, Token)>,
     /// The winners for which only the leader may have a token.
-    pub(super) at_leaders: Vec<Offer>,
+    pub(super) at_leaders: Vec<Bid>,
     /// All bids, if the request is explained.
-    pub(super) bids: Vec<Offer>,
+    pub(super) bids: Vec<Bid>,
     /// Present if the request says where its slate ends.
     pub(super) awarded: Option<Awarded>,
 }
 
 impl Placing {
     /// Picks the winners among these bids.
-    pub(super) fn new<L: AsRef<[Entry]>>(scoring: &Scoring<L>, mut offers: Vec<Offer>) -> Self {
+    pub(super) fn new<L: AsRef<[Entry]>>(scoring: &Scoring<L>, mut offers: Vec<Bid>) -> Self {
         let request = scoring.request;
         let intent = scoring.query.intent;
         let candidates = &scoring.candidates;
@@ -113,7 +113,7 @@ impl Placing {
 
     /// Tells this node's cells which of their bids were lost and which became offers. Pacing and explanations need it.
     pub(super) fn count_here<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, is_remote: impl Fn(&Entry) -> bool) {
-        let local = |offer: &Offer| scoring.entry(offer).filter(|entry| !is_remote(entry));
+        let local = |offer: &Bid| scoring.entry(offer).filter(|entry| !is_remote(entry));
         for offer in self.selection.losers() {
             if let Some(entry) = local(offer) {
                 entry.cell.traffic().lost(self.why_lost(offer));
@@ -125,7 +125,7 @@ impl Placing {
     }
 
     /// Why an offer was lost.
-    pub(super) fn why_lost(&self, loser: &Offer) -> LostReason {
+    pub(super) fn why_lost(&self, loser: &Bid) -> LostReason {
         match (self.selection.is_shared(loser), self.selection.is_taken(loser)) {
             (true, _) => LostReason::SharedTrack,
             // A cheaper campaign has won the track with a much higher score.

@@ -35,7 +35,7 @@ const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What applies to all quotes of a claim.
 #[derive(Clone, Copy)]
-struct Terms {
+struct ClaimOptions {
     hold_out: bool,
     /// Whether the placements count for lift.
     measured: bool,
@@ -89,7 +89,7 @@ impl Router {
         results: &mut [v1::ClaimResult],
         deadline: Instant,
     ) {
-        let terms = Terms {
+        let options = ClaimOptions {
             hold_out: request.hold_out,
             measured: measures_lift(request),
             hold_out_share: request.hold_out_share,
@@ -111,7 +111,7 @@ impl Router {
         loop {
             let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
             open.retain(|&(position, quote)| {
-                let Some(result) = decided(&quote, terms, self.claim_here(&quote, terms)) else {
+                let Some(result) = decided(&quote, options, self.claim_here(&quote, options)) else {
                     let leader = self.topology.remote_leader(self.topology.host.shard_of(quote.campaign));
                     leader.inspect(|leader| at_leaders.entry(*leader).or_default().push((position, quote)));
                     return leader.is_none();
@@ -123,7 +123,7 @@ impl Router {
                 let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, request, quotes, deadline));
                 // Boxed, so that claims without a remote part have small futures.
                 for ((position, quote), attempt) in Box::pin(join_all(calls)).await.into_iter().flatten() {
-                    match decided(&quote, terms, attempt) {
+                    match decided(&quote, options, attempt) {
                         Some(result) => results[position] = result,
                         None => open.push((position, quote)),
                     }
@@ -170,14 +170,14 @@ impl Router {
 
     /// Makes one attempt for each quote that another node could not claim by itself.
     pub(crate) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
-        let terms = Terms {
+        let options = ClaimOptions {
             hold_out: request.hold_out,
             measured: request.hold_out || request.measures_lift,
             hold_out_share: request.hold_out_share,
             hold_ms: request.hold_ms,
             for_peer: true,
         };
-        let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, terms);
+        let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, options);
         let answers = request.quotes.iter().map(|quote| match attempt(quote) {
             Ok((token, campaign)) => peer::Taken { campaign, ..token.for_peer() },
             Err(ClaimRefused::Final(status)) => peer::Taken { claim_status: status.into(), ..peer::Taken::default() },
@@ -187,7 +187,7 @@ impl Router {
     }
 
     /// Makes one attempt with this node's cell.
-    fn claim_here(&self, quote: &Quote, terms: Terms) -> Result<Claimed, ClaimRefused> {
+    fn claim_here(&self, quote: &Quote, options: ClaimOptions) -> Result<Claimed, ClaimRefused> {
         let shard =
             self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
         let surface = quote.surface;
@@ -212,25 +212,25 @@ impl Router {
                 .stored(cell.key)
                 .is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me, query.now_ms))
         };
-        let taken = if terms.for_peer {
+        let taken = if options.for_peer {
             cell.claim_for_peer(&query, quote.revision, awaits_allowance)?
         } else {
             cell.claim(&query, quote.revision, awaits_allowance)?
         };
-        let method = if terms.measured {
-            feature::lift_method(self.feature_level(), terms.hold_out_share, taken.number, taken.sequence)
+        let method = if options.measured {
+            feature::lift_method(self.feature_level(), options.hold_out_share, taken.number, taken.sequence)
         } else {
             Method::default()
         };
-        if terms.measured {
+        if options.measured {
             let claimed = Outcome {
                 campaign: cell.key,
                 incarnation: cell.incarnation,
                 number: taken.number,
                 sequence: taken.sequence,
-                kind: if terms.hold_out { Kind::NotUsed } else { Kind::Claimed }.into(),
+                kind: if options.hold_out { Kind::NotUsed } else { Kind::Claimed }.into(),
                 listener: quote.listener,
-                hold_out: terms.hold_out,
+                hold_out: options.hold_out,
                 measured: true,
                 measures_late: method.measures_late(),
                 hold_out_ppm: method.hold_out_ppm(),
@@ -247,12 +247,12 @@ impl Router {
             surface,
             arm,
             track,
-            hold_out: terms.hold_out,
-            measured: terms.measured,
+            hold_out: options.hold_out,
+            measured: options.measured,
             method,
             ..Origin::default()
         };
-        Ok((self.mint(&query, &cell, taken, origin, terms.hold_ms), String::from(&*cell.view().settings.name)))
+        Ok((self.mint(&query, &cell, taken, origin, options.hold_ms), String::from(&*cell.view().settings.name)))
     }
 
     /// Has another node make one attempt for each of these quotes.
@@ -294,7 +294,7 @@ impl Router {
 }
 
 /// The result of an attempt, or `None` if another attempt may succeed.
-fn decided(quote: &Quote, terms: Terms, attempt: Result<Claimed, ClaimRefused>) -> Option<v1::ClaimResult> {
+fn decided(quote: &Quote, options: ClaimOptions, attempt: Result<Claimed, ClaimRefused>) -> Option<v1::ClaimResult> {
     let (token, campaign) = match attempt {
         Ok(claimed) => claimed,
         Err(ClaimRefused::Final(status)) => return Some(refused(status)),
@@ -308,7 +308,7 @@ fn decided(quote: &Quote, terms: Terms, attempt: Result<Claimed, ClaimRefused>) 
         token: token.bytes,
         expires_ms: token.expires_ms,
         price_micros: token.price_micros,
-        hold_out: terms.hold_out,
+        hold_out: options.hold_out,
     };
     Some(v1::ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), detail: String::new() })
 }

@@ -82,7 +82,7 @@ pub(crate) fn to_wire(weights: &score::Weights) -> Weights {
         probe_chance,
         throttle,
         floor_factor,
-        spares: Some(weights.spares),
+        spares: Some(weights.protection_credit),
     }
 }
 
@@ -104,7 +104,7 @@ pub(crate) fn from_wire(weights: Weights) -> score::Weights {
         probe_chance,
         throttle,
         floor_factor: weights.floor_factor.unwrap_or(1.0),
-        spares: weights.spares.unwrap_or(f32::INFINITY),
+        protection_credit: weights.spares.unwrap_or(f32::INFINITY),
     }
 }
 

@@ -6,15 +6,15 @@ use std::{
 };
 
 use andante_actor::{
-    auction::{Auction, Awarded, Lot},
-    cell::{Bid, BidTerms, Cell, ClaimRefused, OptInAccess, ScoreQuery, Taken, WaitingClaim},
+    auction::{Auction, AuctionRequest, Awarded},
+    cell::{BidContext, Cell, ClaimRefused, OptInAccess, PricedScore, ScoreQuery, Taken, WaitingClaim},
 };
 use andante_campaign::{
     explain::LostReason,
     guardrails::max_placements,
     listener_cost::{CostMeter, Limits, Usage},
     markets::typical_shape,
-    merge::{Offer, Selection, chance},
+    merge::{Bid, Selection, chance},
     relevance::SourceScale,
     score::Intent,
     slate::{Contest, Organic},
@@ -88,11 +88,11 @@ struct Draft {
     unit: f64,
     /// The offers that are still to be claimed, and their places in the lines of their cells. An offer names its campaign
     /// by position.
-    claims: Vec<(Offer, Option<WaitingClaim>)>,
+    claims: Vec<(Bid, Option<WaitingClaim>)>,
     /// The offers of the reply and the cost that the node has computed for them, if the ranker reports its usage.
     offered: Option<(usize, f64)>,
     /// The placements so far, each with its token and its time.
-    placed: Vec<(Offer, Taken, u64)>,
+    placed: Vec<(Bid, Taken, u64)>,
     /// The contest, if the request had a slate length.
     contest: Option<Contest>,
 }
@@ -269,15 +269,14 @@ impl<'a> Market<'a> {
         auction.passes_out_of_reach = true;
         draft.query.opt_ins = meter.opt_in_terms().into();
         let awarded = self.hold(&mut auction, draft, &organic, &relevances);
-        let by_position = |offer: &Offer| Offer { campaign: self.cluster.position(offer.campaign) as u64, ..*offer };
-        let mut played: Vec<Offer> = awarded.contest.winners.iter().map(by_position).collect();
+        let by_position = |offer: &Bid| Bid { campaign: self.cluster.position(offer.campaign) as u64, ..*offer };
+        let mut played: Vec<Bid> = awarded.contest.winners.iter().map(by_position).collect();
         if self.options.slots {
             played.retain(|offer| self.take(draft, offer));
         } else {
             played.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
-            let is_used = |offer: &&Offer| {
-                !self.options.situation.is_some_and(|of| of.rejects(draft.query.seed, offer.candidate))
-            };
+            let is_used =
+                |offer: &&Bid| !self.options.situation.is_some_and(|of| of.rejects(draft.query.seed, offer.candidate));
             draft.claims.extend(played.iter().filter(is_used).map(|offer| (*offer, None)));
         }
         let mut cost = auction.cost(&awarded, &relevances, &played);
@@ -302,16 +301,16 @@ impl<'a> Market<'a> {
             let relevance = relevances[position as usize];
             tracks.push(track);
             cells.push(self.world.bidders(candidate.track).map(|at| self.cluster.cell(draft.node, at)).collect());
-            for (place, cell) in (0..).zip(&cells[position as usize]) {
+            for (entry, cell) in (0..).zip(&cells[position as usize]) {
                 if organic.contains(position, relevance) {
                     cell.pass_organic(query, track, false);
-                } else if let Ok(offer) = auction.bid(query, cell, (position, place), (track, relevance), false) {
+                } else if let Ok(offer) = auction.bid(query, cell, (position, entry), (track, relevance), false) {
                     offers.extend(offer);
                 }
             }
         }
         let room = if self.options.slots { organic.length().min(SLOTS as usize) } else { organic.length() };
-        let lot = Lot {
+        let request = AuctionRequest {
             query,
             organic,
             tracks: &tracks,
@@ -320,7 +319,7 @@ impl<'a> Market<'a> {
             is_dry_run: false,
             explains: false,
         };
-        auction.award(&lot, |candidate| &cells[candidate as usize], &offers, room)
+        auction.award(&request, |candidate| &cells[candidate as usize], &offers, room)
     }
 
     fn score_without_length(&mut self, draft: &mut Draft) {
@@ -329,8 +328,8 @@ impl<'a> Market<'a> {
         let limits = self.limits();
         let ceiling = self.sources.entry(draft.source).or_default().meter.ceiling(limits);
         let cutoff = limits.map_or(0.0, |_| request.cutoff(self.world.slate_length()));
-        let terms = BidTerms { cutoff, ceiling, ..BidTerms::OPEN };
-        let offers = self.offers(node, request, &draft.query, terms);
+        let context = BidContext { cutoff, ceiling, ..BidContext::OPEN };
+        let offers = self.offers(node, request, &draft.query, context);
         let candidates = request.candidates.len();
         let mut selection;
         if self.options.slots {
@@ -343,7 +342,7 @@ impl<'a> Market<'a> {
             for offer in &mut offers {
                 let cell = self.cluster.cell(node, offer.campaign as usize);
                 cell.traffic().offered();
-                offer.score = offer.score.min(cell.view().ceiling(terms));
+                offer.score = offer.score.min(cell.view().ceiling(context));
             }
             let wanted = request.to_claim(self.world.claiming(), offers, |offer| (offer.candidate, offer.score));
             draft.claims.extend(wanted.into_iter().map(|offer| (offer, None)));
@@ -366,14 +365,14 @@ impl<'a> Market<'a> {
     }
 
     /// Fills a slot. Returns whether the campaign had a token.
-    fn take(&mut self, draft: &mut Draft, offer: &Offer) -> bool {
+    fn take(&mut self, draft: &mut Draft, offer: &Bid) -> bool {
         let token = self.cluster.take(draft.node, offer.campaign as usize, &draft.query);
         draft.placed.extend(token.map(|token| (*offer, token, draft.query.now_ms)));
         token.is_some()
     }
 
     /// Makes one attempt to claim an offer.
-    fn claim(&mut self, draft: &mut Draft, offer: Offer, now_ms: u64) {
+    fn claim(&mut self, draft: &mut Draft, offer: Bid, now_ms: u64) {
         let query = ScoreQuery { now_ms, monotonic_ms: now_ms, ..draft.query };
         let campaign = offer.campaign as usize;
         match self.cluster.claim(draft.node, campaign, &query) {
@@ -391,9 +390,9 @@ impl<'a> Market<'a> {
     /// Builds the slate whose claims are all decided, counts its placements and schedules their outcomes.
     fn finish(&mut self, draft: &Draft) -> Slate {
         let request = &draft.visit.request;
-        let played: Vec<Offer> = draft.placed.iter().map(|(offer, ..)| *offer).collect();
+        let played: Vec<Bid> = draft.placed.iter().map(|(offer, ..)| *offer).collect();
         // The caller plays a slot's track whatever its score.
-        let boost = |offer: &Offer| (offer.candidate, if self.options.slots { f64::INFINITY } else { offer.score });
+        let boost = |offer: &Bid| (offer.candidate, if self.options.slots { f64::INFINITY } else { offer.score });
         let tracks = match &draft.contest {
             Some(contest) => contest.slate(&request.relevances().collect::<Vec<f64>>(), &played),
             None => request.slate(self.world.slate_length(), played.iter().map(boost)),
@@ -425,18 +424,19 @@ impl<'a> Market<'a> {
     }
 
     /// The bids of one node's cells for a request without a slate length.
-    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery, terms: BidTerms) -> Vec<Offer> {
+    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery, context: BidContext) -> Vec<Bid> {
         let mut offers = Vec::new();
         for (candidate, &Candidate { track, relevance, .. }) in (0..).zip(&request.candidates) {
             for &campaign in &self.world.promoted[track as usize] {
                 let cell = self.cluster.cell(node, campaign);
                 let track = self.world.track_keys[track as usize];
                 self.record.opportunity(campaign, query.value(cell.key, track, relevance));
-                if let Ok(Bid { score, price_micros }) = cell.bid_without_slate(query, terms, (track, relevance), false)
+                if let Ok(PricedScore { score, price_micros }) =
+                    cell.bid_without_slate(query, context, (track, relevance), false)
                 {
                     let campaign = campaign as u64;
                     let chance = chance(query.seed, cell.key);
-                    offers.push(Offer { candidate, place: 0, campaign, score, price_micros, chance });
+                    offers.push(Bid { candidate, entry: 0, campaign, score, price_micros, chance });
                 }
             }
         }

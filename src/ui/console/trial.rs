@@ -4,7 +4,7 @@
 //! made-up relevances. The form is posted, so that a listener's id does not get into an address.
 
 use andante_api::v1::{CampaignDecision, CampaignSpec, DecisionReason, Role, ScoreRequest, ScoreResponse};
-use andante_campaign::merge::{Offer, Selection};
+use andante_campaign::merge::{Bid, Selection};
 use andante_files::value;
 use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
@@ -266,7 +266,7 @@ fn offer(decisions: &[&CampaignDecision]) -> String {
         let bid = |(decision, campaign): (&&CampaignDecision, u64)| {
             // A goal in plays competes with a price of 1 micro.
             let price_micros = decision.price_micros.max(1);
-            Offer { candidate: 0, place: 0, campaign, score: decision.score, price_micros, chance: chance(campaign) }
+            Bid { candidate: 0, entry: 0, campaign, score: decision.score, price_micros, chance: chance(campaign) }
         };
         let winners = Selection::for_ranker(1, decisions.iter().zip(0..).map(bid).collect(), 1).winners();
         winners.first().map(|offer| &decisions[offer.campaign as usize].campaign)

@@ -1,6 +1,6 @@
 //! A follower's cell and the leader's cell, with guidance in place of an actor.
 
-use andante_campaign::{controller::sharing::Report, pacing::QUIET_OPPORTUNITIES, score::Throttle};
+use andante_campaign::{controller::sharing::TrafficUpdate, pacing::QUIET_OPPORTUNITIES, score::Throttle};
 
 use super::*;
 
@@ -44,12 +44,12 @@ impl Pair {
         self.follower.bid(&self.query(intent), track_key("track"), 1.0).map(drop)
     }
 
-    fn answer(&self, report: Report) -> LeaderAnswer {
+    fn answer(&self, report: TrafficUpdate) -> LeaderAnswer {
         self.leader.inbox().receive(report, Vec::new(), None, self.at())
     }
 
     /// Runs the follower's ticks for this long, and returns its reports.
-    fn run(&mut self, length_ms: u64) -> Vec<Report> {
+    fn run(&mut self, length_ms: u64) -> Vec<TrafficUpdate> {
         let mut reports = Vec::new();
         for _ in 0..length_ms / TICK_MS {
             self.now_ms += TICK_MS;

@@ -6,7 +6,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;
 use crate::{
-    merge::Offer,
+    merge,
     slate::{Organic, SlateRule},
 };
 
@@ -44,9 +44,9 @@ fn the_replay_picks_the_same_tracks_as_the_contest_in_both_rounds() {
                 let boost = (2 * rng.random_range(1..32) + bidder % 2) as f32 / 64.0;
                 slate.bids.push(Bid { candidate: outside, bidder, spread: boost, draw: 0.0, is_assumed: false });
                 // The replay knows no prices, so the campaign with the highest boost must also win a shared track.
-                let offer = Offer {
+                let offer = merge::Bid {
                     candidate: outside + length as u32,
-                    place: 0,
+                    entry: 0,
                     campaign: bidder as u64,
                     score: boost.into(),
                     price_micros: (boost * 64.0) as u64,

@@ -120,14 +120,14 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
 async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<v1::BuildSlateResponse>, Status> {
     let call = request.get_ref();
     api.answer(Method::BuildSlate, request.metadata(), &call.score.fields.request_id, |deadline| async move {
-        let place = api.node.workload().admit_counted(Pool::Scores, 1)?;
+        let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
         validate_scores::build_slate(call).map_err(ApiError::Invalid)?;
         require_offers(api)?;
         if !api.node.router().can_score() {
             let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
             return Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into());
         }
-        let reply = api.node.router().build_slate(call, place, deadline).await;
+        let reply = api.node.router().build_slate(call, permit, deadline).await;
         if let Some(witness) = &api.witness {
             witness.asked(&call.score.fields);
             witness.placed(&mut reply.tracks.iter().flat_map(|track| &track.placement).chain(&reply.held_out));
@@ -141,7 +141,7 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
     let call = request.get_ref();
     api.answer(Method::Score, request.metadata(), &call.fields.request_id, |deadline| async move {
         // Admission comes first: under overload even validation costs too much.
-        let _place = api.node.workload().admit_counted(Pool::Scores, 1)?;
+        let _permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
         validate_scores::score(call).map_err(ApiError::Invalid)?;
         if call.fields.offers {
             require_offers(api)?;
@@ -159,7 +159,7 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
 async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
     let claim = request.get_ref();
     api.answer(Method::Claim, request.metadata(), &claim.request_id, |deadline| async move {
-        let _place = api.node.workload().admit_counted(Pool::Claims, 1)?;
+        let _permit = api.node.workload().admit_counted(Pool::Claims, 1)?;
         validate_scores::claim(claim).map_err(ApiError::Invalid)?;
         require_offers(api)?;
         let results = api.node.router().claim(claim, deadline).await;
