@@ -19,6 +19,7 @@ impl BuildSlateRequest {
             relevances: request.relevances,
             skipped_track_ids: request.skipped_track_ids,
             arm: request.arm,
+            history: request.history,
             ..Self::default()
         }
     }
@@ -39,6 +40,7 @@ impl BuildSlateRequest {
             relevances: self.relevances,
             skipped_track_ids: self.skipped_track_ids,
             arm: self.arm,
+            history: self.history,
             offers: true,
             ..ScoreRequest::default()
         }

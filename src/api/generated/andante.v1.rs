@@ -9938,7 +9938,7 @@ pub struct BuildSlateRequest {
     /// Required. The listener's country, such as `SE`.
     #[prost(string, tag = "4")]
     pub market: ::prost::alloc::string::String,
-    /// 1 to 500 candidate tracks, in any order. Give either this field or the cheaper lists `track_ids` and `relevances`.
+    /// 1 to 500 candidate tracks. Give either this field or the cheaper lists `track_ids` and `relevances`.
     #[prost(message, repeated, tag = "5")]
     pub candidates: ::prost::alloc::vec::Vec<Candidate>,
     /// Required. The number of tracks that you will play or show, from 1 to 500.
@@ -9976,13 +9976,47 @@ pub struct BuildSlateRequest {
     /// `hold_out_share` above 0.
     #[prost(bool, optional, tag = "16")]
     pub hold_out: ::core::option::Option<bool>,
+    /// The listener's recent promotions. The node then counts them for the frequency caps, and stores nothing for the caps.
+    /// Send an empty history for a listener who has none. If the field is not set, the cluster does the counting.
+    #[prost(message, optional, tag = "17")]
+    pub history: ::core::option::Option<PromotionHistory>,
+    /// Says that the first `slate_length` candidates are your slate, in order. Promotion then changes only the positions of
+    /// the tracks that it displaces, which are the least relevant ones. A further candidate is not promoted if it is within
+    /// the first `slate_length` or `organic_depth` by relevance. Send only candidates that you accept in any free position.
+    ///
+    /// Nodes before 0.8.0 ignore this field and sort the slate, so check `kept_own_slate` in the response.
+    #[prost(bool, tag = "18")]
+    pub own_slate: bool,
+    /// The tracks of your own slate that must stay, such as the seed of a radio. They count in no listener cost.
+    #[prost(string, repeated, tag = "19")]
+    pub pinned_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The promotions that one listener has had within the longest window of a frequency cap, which is at most seven days. Add
+/// each placement of a response, including hold-outs. Remove one when you report it as NOT_USED. Keep at least the latest
+/// 2,000. The two lists have one entry for each promotion, in any order.
+///
+/// Requests with a history and requests without one do not count each other's placements. Concurrent requests for one
+/// listener may each give up to the cap. The cluster must use feature level 8 or later, and otherwise ignores the history.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromotionHistory {
+    /// The `campaign` of each placement.
+    #[prost(string, repeated, tag = "1")]
+    pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The time of each placement, in UTC milliseconds.
+    #[prost(uint64, repeated, tag = "2")]
+    pub times_ms: ::prost::alloc::vec::Vec<u64>,
 }
 /// The response of BuildSlate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BuildSlateResponse {
     /// The tracks to play, in order. There are `slate_length` of them, or fewer if the request has fewer different tracks.
-    /// A promoted track has the position of one that it displaced. Candidates with an invalid relevance come last,
-    /// the highest first.
+    /// A promoted track has the position of one that it displaced. In a sorted slate, relevances above 1,000,000 come first,
+    /// and negative ones last. In your own slate, a track with such a relevance or a repeated track stays as if it were pinned.
     #[prost(message, repeated, tag = "1")]
     pub tracks: ::prost::alloc::vec::Vec<SlateTrack>,
     /// The tracks that promotion pushed out of the slate, most relevant first.
@@ -9992,15 +10026,24 @@ pub struct BuildSlateResponse {
     /// outcomes if the listener plays these tracks anyway.
     #[prost(message, repeated, tag = "3")]
     pub held_out: ::prost::alloc::vec::Vec<Placement>,
-    /// The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %.
+    /// The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %. A promoted track that is more
+    /// relevant than the one that it displaced costs nothing. Pinned tracks are left out of the sum. So are tracks in the
+    /// better half of the slate that are more than 20 times as relevant as all others.
     #[prost(double, tag = "4")]
     pub listener_cost: f64,
     /// Whether all relevant shards contributed to this response.
     #[prost(message, optional, tag = "5")]
     pub coverage: ::core::option::Option<Coverage>,
-    /// The tracks that a campaign wanted to promote but could not pay for. The slate is complete without them.
+    /// The promotions that won a position but got no token. The slate is complete without them.
     #[prost(message, repeated, tag = "6")]
     pub refused: ::prost::alloc::vec::Vec<RefusedOffer>,
+    /// Whether the frequency caps were counted in the request's `history`. Otherwise the cluster has counted by itself.
+    #[prost(bool, tag = "7")]
+    pub used_history: bool,
+    /// Whether the node has followed `own_slate`. If you asked for that and this is false, play your own slate unchanged,
+    /// and report each placement of the response as NOT_USED.
+    #[prost(bool, tag = "8")]
+    pub kept_own_slate: bool,
 }
 /// One track of a slate.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10128,6 +10171,9 @@ pub struct ScoreRequest {
     /// or displace other tracks than the least relevant ones. Without it, the listener cost counts every offer as played.
     #[prost(message, optional, tag = "21")]
     pub earlier_usage: ::core::option::Option<OfferUsage>,
+    /// The listener's recent promotions, as in BuildSlateRequest. Send the same history with the claim.
+    #[prost(message, optional, tag = "22")]
+    pub history: ::core::option::Option<PromotionHistory>,
 }
 /// Sums over some responses with offers, and over the slates that were built from them. Report each response once, and
 /// soon, because one report counts for at most 50 offers. Offers that no report covers count as played.
@@ -10160,7 +10206,8 @@ pub struct Candidate {
     pub track_id: ::prost::alloc::string::String,
     /// How well the track suits this listener without promotion, from 0 to 1,000,000. Higher is better. Each combination
     /// of surface and model may use its own scale, and Andante adapts when a scale changes. A candidate with any other
-    /// value, such as a negative one or NaN, is not promoted. The rest of the request is answered as usual.
+    /// value, such as a negative one or NaN, is not promoted. One with a higher value is in the slate, and is never displaced.
+    /// The rest of the request is answered as usual.
     #[prost(double, tag = "2")]
     pub relevance: f64,
 }
@@ -10204,6 +10251,9 @@ pub struct ScoreResponse {
     /// replace the least relevant unprotected tracks.
     #[prost(double, tag = "9")]
     pub listener_cost: f64,
+    /// Whether the frequency caps were counted in the request's `history`.
+    #[prost(bool, tag = "10")]
+    pub used_history: bool,
 }
 /// A campaign's bid to promote one candidate, or to protect it. It reserves no money until it is claimed.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -10327,6 +10377,9 @@ pub struct ClaimRequest {
     /// 0 implies `measures_lift`. It has no other effect before feature level 5.
     #[prost(double, tag = "8")]
     pub hold_out_share: f64,
+    /// The listener's recent promotions, as in BuildSlateRequest. All quotes must then be for this listener.
+    #[prost(message, optional, tag = "9")]
+    pub history: ::core::option::Option<PromotionHistory>,
 }
 /// The response of Claim.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -10484,7 +10537,7 @@ pub enum DecisionReason {
     Unknown = 15,
     /// Listeners skip the track far more often than is usual on its surfaces.
     HeldBack = 16,
-    /// The campaign's frequency cap cannot count another listener.
+    /// The campaign's frequency cap cannot count another listener, or the nodes have no memory left for frequency caps.
     ListenerLimit = 17,
     /// The track is blocked for this campaign, or the campaign's owner is suspended.
     TrackBlocked = 18,
@@ -10602,8 +10655,8 @@ pub enum ClaimStatus {
     CampaignChanged = 5,
     /// The campaign is paused, ended or deleted, or its flight is over.
     NotRunning = 6,
-    /// The listener has reached the campaign's frequency cap since the offer. A campaign may offer more of its tracks than
-    /// the cap has room for, so an earlier quote of the same claim can be the cause.
+    /// The listener has reached the campaign's frequency cap. The node that made the offer may not have known that, and an
+    /// earlier quote of the same claim can be the cause.
     FrequencyCap = 7,
     /// Since the offer, other placements have taken the rest of the budget, or all that its plan allows for now.
     NoBudget = 8,
@@ -10717,7 +10770,7 @@ pub mod slate_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Builds the slate of a ranking service that takes its best candidates in order.
+    /// Builds the slate that a ranking service plays.
     #[derive(Debug, Clone)]
     pub struct SlateServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -10791,15 +10844,18 @@ pub mod slate_service_client {
         /// and its price is reserved. Report what happened to each token with OutcomeService. If the call fails, play your
         /// own best tracks.
         ///
-        /// The node does what a caller of Score with `offers` and of Claim would do, so the slate is the same. If a campaign
-        /// has money but no allowance yet, the call waits for one until shortly before its deadline. That usually takes about
-        /// 100 ms. Without a deadline, the call takes at most one second.
+        /// The slate is your `slate_length` most relevant candidates, or with `own_slate` your first ones in their order. A
+        /// promoted track takes the position of one of them. If a campaign cannot pay, the next best one gets its turn.
+        ///
+        /// If a campaign has money but no allowance yet, the call waits for one until shortly before its deadline. That
+        /// usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
         /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
         /// UNIMPLEMENTED.
         ///
         /// Safe to repeat if you play only one of the responses, though each call issues new tokens. The tokens of a lost
-        /// response are never billed. Until they expire, their money stays reserved and they count toward frequency caps.
+        /// response are never billed. Until they expire, their money stays reserved. Without a `history`, they count toward
+        /// frequency caps like any unreported placement.
         pub async fn build_slate(
             &mut self,
             request: impl tonic::IntoRequest<super::BuildSlateRequest>,
@@ -10844,15 +10900,18 @@ pub mod slate_service_server {
         /// and its price is reserved. Report what happened to each token with OutcomeService. If the call fails, play your
         /// own best tracks.
         ///
-        /// The node does what a caller of Score with `offers` and of Claim would do, so the slate is the same. If a campaign
-        /// has money but no allowance yet, the call waits for one until shortly before its deadline. That usually takes about
-        /// 100 ms. Without a deadline, the call takes at most one second.
+        /// The slate is your `slate_length` most relevant candidates, or with `own_slate` your first ones in their order. A
+        /// promoted track takes the position of one of them. If a campaign cannot pay, the next best one gets its turn.
+        ///
+        /// If a campaign has money but no allowance yet, the call waits for one until shortly before its deadline. That
+        /// usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
         /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
         /// UNIMPLEMENTED.
         ///
         /// Safe to repeat if you play only one of the responses, though each call issues new tokens. The tokens of a lost
-        /// response are never billed. Until they expire, their money stays reserved and they count toward frequency caps.
+        /// response are never billed. Until they expire, their money stays reserved. Without a `history`, they count toward
+        /// frequency caps like any unreported placement.
         async fn build_slate(
             &self,
             request: tonic::Request<super::BuildSlateRequest>,
@@ -10861,7 +10920,7 @@ pub mod slate_service_server {
             tonic::Status,
         >;
     }
-    /// Builds the slate of a ranking service that takes its best candidates in order.
+    /// Builds the slate that a ranking service plays.
     #[derive(Debug)]
     pub struct SlateServiceServer<T> {
         inner: Arc<T>,
@@ -11150,12 +11209,14 @@ pub mod score_service_client {
         /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
         /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
-        /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
-        /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
+        /// Without a `history`, the cluster counts a listener's placements for frequency caps. A node learns about another
+        /// node's placements only after about a second. Nodes that serve the same listener within that second may each give up
+        /// to the cap.
         ///
         /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
         /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
-        /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
+        /// placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until it
+        /// is released or the cap's window ends. A node that restarts forgets the unreported placements.
         ///
         /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
         /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
@@ -11224,12 +11285,14 @@ pub mod score_service_server {
         /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
         /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
-        /// Frequency caps count a listener's placements on all nodes, but a node learns about another node's placements only
-        /// after about a second. Nodes that serve the same listener within that second may each give up to the cap.
+        /// Without a `history`, the cluster counts a listener's placements for frequency caps. A node learns about another
+        /// node's placements only after about a second. Nodes that serve the same listener within that second may each give up
+        /// to the cap.
         ///
         /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
         /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
-        /// placement counts until it is released or its allowance closes. A restart or a leader change may forget it sooner.
+        /// placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until it
+        /// is released or the cap's window ends. A node that restarts forgets the unreported placements.
         ///
         /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
         /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.

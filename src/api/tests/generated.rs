@@ -262,6 +262,7 @@ const READ: &[(&str, &str)] = &[
     ("Candidate", "derive(serde::Deserialize), serde(deny_unknown_fields)"),
     ("OfferUsage", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
     ("OutcomeEvent", "derive(serde::Deserialize), serde(deny_unknown_fields)"),
+    ("PromotionHistory", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
     ("ScoreRequest", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
 ];
 

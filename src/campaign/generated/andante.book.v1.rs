@@ -897,6 +897,9 @@ pub struct Outcome {
     /// Whether the caller says that the listener is new to the artist. It counts only with a stream. Feature level 5.
     #[prost(bool, tag = "21")]
     pub new_listener: bool,
+    /// Whether the token's request carried the listener's history. The frequency cap then records nothing. Feature level 8.
+    #[prost(bool, tag = "22")]
+    pub has_history: bool,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -138,7 +138,7 @@ impl Exchange {
         let mut quarantined = Vec::new();
         for shard in self.topology.shards.iter().filter(|shard| shard.role() == Role::Leading) {
             let Some((applied_index, _)) = self.topology.position(shard.id) else { continue };
-            leads.push(v1::LedShard { shard: shard.id.0, applied_index });
+            leads.push(v1::LedShard { shard: shard.id.0, applied_index, is_cap_memory_full: false });
             quarantined.extend(shard.local.quarantined());
         }
         let cells = request.cells.into_iter().map(|report| answer::answer(&self.topology, node, report)).collect();
@@ -244,7 +244,15 @@ impl Exchange {
         let uncounted = self.uncounted(&shards);
         let handed_out = issued.clone();
         let uncounted_shards = uncounted.clone();
-        let request = v1::ExchangeRequest { node_id, boot_id, cells, handed_out, position, uncounted_shards };
+        let request = v1::ExchangeRequest {
+            node_id,
+            boot_id,
+            cells,
+            handed_out,
+            position,
+            uncounted_shards,
+            is_cap_memory_full: false,
+        };
         self.topology.metrics.reports_sent.inc_by(sent.len() as u64);
         let called_ms = self.topology.clock.monotonic_ms();
         let Ok(answer) = self.topology.links.exchange(leader, request, Instant::now() + TIMEOUT).await else {
@@ -257,7 +265,7 @@ impl Exchange {
         // If a replica has arrived during the call, the next call reads the same positions again, with its tokens.
         let read_until = if self.uncounted(&shards) == uncounted { answer.position } else { position };
         self.learn_listeners(leader, answer.handed_out, position..read_until);
-        for v1::LedShard { shard, applied_index } in answer.leads {
+        for v1::LedShard { shard, applied_index, .. } in answer.leads {
             if let Some(shard) = shards.iter().copied().find(|asked| asked.0 == shard) {
                 self.topology.local(shard).leader_answered(called_ms, applied_index);
                 self.follow_log(shard);

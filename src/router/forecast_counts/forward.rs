@@ -53,6 +53,7 @@ impl Unsent {
             organic_depth: organic_depth as u32,
             skipped: request.skipped.to_vec(),
             room: request.room as u32,
+            ..SampledRequest::default()
         });
     }
 }

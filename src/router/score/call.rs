@@ -216,6 +216,7 @@ impl From<&v1::ScoreRequest> for ScoreCall {
                 track_ids: Vec::new(),
                 relevances: Vec::new(),
                 skipped_track_ids: request.skipped_track_ids.clone(),
+                history: request.history.clone(),
                 ..*request
             },
             relevances: candidates.iter().map(|each| each.relevance).chain(relevances.iter().copied()).collect(),

@@ -109,6 +109,7 @@ impl Router {
             decisions_omitted: if scoring.request.explain { omitted } else { 0 },
             slate,
             listener_cost,
+            used_history: false,
         };
         if let Some(odds) = odds {
             self.log_score(scoring, (&decided, odds), omitted, &response);

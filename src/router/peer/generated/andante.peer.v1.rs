@@ -62,6 +62,9 @@ pub struct ScoreRequest {
     /// Whether the request has so many candidates that a small budget can wait for better ones. Older programs ignore it.
     #[prost(bool, tag = "20")]
     pub has_choice: bool,
+    /// Whether the calling node applies the frequency caps itself, from the listener's history. Feature level 8.
+    #[prost(bool, tag = "21")]
+    pub has_history: bool,
 }
 /// What all opt-ins have in common in one request.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -159,6 +162,19 @@ pub struct TakeRequest {
     /// The requests of other slates that share this call. They have no further ones themselves. Feature level 7.
     #[prost(message, repeated, tag = "16")]
     pub further: ::prost::alloc::vec::Vec<TakeRequest>,
+    /// Set if the caller has sent the listener's history. It has only the campaigns of this request. Feature level 8.
+    #[prost(message, optional, tag = "17")]
+    pub history: ::core::option::Option<History>,
+}
+/// The recent promotions of a listener.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct History {
+    /// The key of each promotion's campaign.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub campaigns: ::prost::alloc::vec::Vec<u64>,
+    /// The time of each promotion, in UTC milliseconds.
+    #[prost(uint64, repeated, tag = "2")]
+    pub times_ms: ::prost::alloc::vec::Vec<u64>,
 }
 /// One answer per campaign or quote of the request, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -953,6 +969,9 @@ pub struct ExchangeRequest {
     /// The shards whose tokens the calling node does not count, because it has no replica of them. Feature level 5.
     #[prost(uint32, repeated, tag = "6")]
     pub uncounted_shards: ::prost::alloc::vec::Vec<u32>,
+    /// Whether the calling node has no memory left for frequency caps. Older programs ignore it.
+    #[prost(bool, tag = "7")]
+    pub is_cap_memory_full: bool,
 }
 /// A token of a campaign with a frequency cap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1130,6 +1149,9 @@ pub struct LedShard {
     /// The index up to which the leader has applied its log. A node that is behind may not know of a pause or an end.
     #[prost(uint64, tag = "2")]
     pub applied_index: u64,
+    /// Whether a node with a replica has no memory left for frequency caps. Older programs ignore it.
+    #[prost(bool, tag = "3")]
+    pub is_cap_memory_full: bool,
 }
 /// The leader's answer to one cell.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1338,6 +1360,11 @@ pub struct SampledRequest {
     /// The most tracks that it can promote.
     #[prost(uint32, tag = "16")]
     pub room: u32,
+    /// Whether its first candidates are its slate, and the positions of the tracks that must stay. Older programs ignore them.
+    #[prost(bool, tag = "17")]
+    pub own_slate: bool,
+    #[prost(uint32, repeated, tag = "18")]
+    pub pinned: ::prost::alloc::vec::Vec<u32>,
 }
 /// The numbers of offers, claims, slots, streams, impressions, skips and unused placements of one surface.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -85,6 +85,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let request = ClaimRequest {
+        history: None,
         quotes: quoted.iter().map(|quoted| quoted.quote.clone()).collect(),
         hold_out: args.hold_out,
         measures_lift: args.measures_lift,
