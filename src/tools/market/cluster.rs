@@ -2,7 +2,8 @@
 //!
 //! Book, cells, controllers and executors are those of a real node. This file stands in for the tasks, the log and the
 //! network that connect them. All campaigns are in one shard, which the first node leads. Only the leader can fail,
-//! and it is fast enough to step every actor that is due.
+//! and it is fast enough to step every actor that is due. The first three nodes have a replica. The others know only what
+//! the catalog and the leader's answers tell them.
 //!
 //! | time within a tick | event |
 //! |---|---|
@@ -19,7 +20,7 @@ use std::{
 
 use andante_actor::{
     Executor, TimerQueue,
-    cell::{Cell, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
+    cell::{Cell, CellSettings, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
 };
 use andante_base::{
     calendar,
@@ -42,6 +43,8 @@ use super::{record::Balance, report::Exchange, world::Fate};
 
 /// The position of the node that leads the shard.
 const LEADER: usize = 0;
+/// The first nodes up to this number have a replica of the shard.
+const REPLICAS: usize = 3;
 
 /// The time from a tick until its log entry is applied. It covers a round trip and a sync of the disks.
 const COMMIT_MS: u64 = 10;
@@ -130,7 +133,7 @@ impl Cluster {
                 // The leader never falls silent, so one answer that lasts forever stands for all later ones.
                 shard.leader_answered(u64::MAX / 2, 0);
                 shard.follow_log(0);
-                shard.set_knows_listeners(true);
+                shard.set_knows_listeners(position < REPLICAS);
             }
             let cell = |key: &u64| {
                 let campaign = book.campaign(*key).expect("it was just created");
@@ -242,7 +245,15 @@ impl Cluster {
         change(&mut spec);
         let update = Update { spec: Some(spec), now_ms: self.now_ms, ..Update::default() };
         self.apply(feature::settings_change(FEATURE_LEVEL, update));
-        self.nodes.iter().for_each(|node| node.cells[campaign].publish_settings(self.state(campaign)));
+        let state = self.state(campaign);
+        let (replicas, others) = self.by_replica();
+        replicas.iter().for_each(|node| node.cells[campaign].publish_settings(state));
+        others.iter().for_each(|node| node.cells[campaign].set_settings(CellSettings::new(state).into()));
+    }
+
+    /// The nodes with a replica, and the others.
+    fn by_replica(&self) -> (&[Node], &[Node]) {
+        self.nodes.split_at(self.nodes.len().min(REPLICAS))
     }
 
     pub(super) fn lost(&self) -> &Losses {
@@ -393,11 +404,12 @@ impl Cluster {
         }
     }
 
-    /// Lets every node count the tokens of the others for the frequency caps.
+    /// Lets every replica count the tokens of the others for the frequency caps.
     fn share_issued_tokens(&self) {
-        for (issuer, node) in self.nodes.iter().enumerate() {
+        let (replicas, _) = self.by_replica();
+        for (issuer, node) in replicas.iter().enumerate() {
             for token in node.shard.take_issued() {
-                for other in (0..self.nodes.len()).filter(|other| *other != issuer) {
+                for other in (0..replicas.len()).filter(|other| *other != issuer) {
                     let cap = self.cell(other, self.positions[&token.campaign]).frequency_cap();
                     cap.issued_elsewhere(token.listener, (token.number, token.sequence), token.at_ms);
                 }
@@ -409,7 +421,7 @@ impl Cluster {
     fn update_frequency_caps(&self) {
         let effects = self.book.last_effects();
         let state = |key: u64| self.book.campaign(key).expect("campaigns stay");
-        for node in &self.nodes {
+        for node in self.by_replica().0 {
             let cap = |key: u64| node.cells[self.positions[&key]].frequency_cap();
             for it in &effects.reported {
                 cap(it.key).reported((it.number, it.sequence), it.heard.map(|page| (&state(it.key).heard, page)));
@@ -559,8 +571,14 @@ impl Cluster {
         });
         for key in changed.chain(effects.outcomes.iter().map(|delta| delta.key)) {
             let campaign = self.book.campaign(key).expect("campaigns stay");
-            for node in &self.nodes {
-                node.cells[self.positions[&key]].funds().follow_book(campaign);
+            let position = self.positions[&key];
+            let (replicas, others) = self.by_replica();
+            for node in replicas {
+                node.cells[position].funds().follow_book(campaign);
+            }
+            let is_exhausted = self.cell(LEADER, position).funds().is_exhausted();
+            for node in others {
+                node.cells[position].funds().set_exhausted(is_exhausted);
             }
         }
     }
