@@ -24,6 +24,10 @@ pub trait Clock: Send + Sync + 'static {
     fn memory_limit_bytes(&self) -> Option<u64> {
         None
     }
+    /// That limit, or else the memory of the machine.
+    fn usable_memory_bytes(&self) -> Option<u64> {
+        self.memory_limit_bytes()
+    }
 }
 
 /// Goes on while the machine is suspended, as the wall clock does: after a laptop's sleep or a pause of a virtual machine
@@ -65,6 +69,10 @@ impl Clock for SystemClock {
 
     fn memory_limit_bytes(&self) -> Option<u64> {
         memory::limit_bytes()
+    }
+
+    fn usable_memory_bytes(&self) -> Option<u64> {
+        memory::limit_bytes().into_iter().chain(memory::machine_bytes()).min()
     }
 }
 

@@ -7,9 +7,19 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 
 /// The resident memory, or 0.
 pub(super) fn resident_bytes() -> u64 {
-    let status = read_to_string("/proc/self/status").unwrap_or_default();
-    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
-    resident.and_then(|kib| kib.trim().parse::<u64>().ok()).map_or(0, |kib| kib << 10)
+    read_bytes("/proc/self/status", "VmRSS:").unwrap_or(0)
+}
+
+/// The memory of the machine.
+pub(super) fn machine_bytes() -> Option<u64> {
+    read_bytes("/proc/meminfo", "MemTotal:")
+}
+
+/// The size in the line of a file that begins with this label.
+fn read_bytes(path: &str, label: &str) -> Option<u64> {
+    let text = read_to_string(path).ok()?;
+    let kib = text.lines().find_map(|line| line.strip_prefix(label)?.strip_suffix("kB"))?;
+    Some(kib.trim().parse::<u64>().ok()? << 10)
 }
 
 /// The limit of the container or the service in which this process runs.

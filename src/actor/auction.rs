@@ -1,28 +1,32 @@
 //! The auction for one slate. The router and the offline market both hold it.
 //!
 //! 1. [`Auction::bid`] asks a cell for its boost, once for each candidate outside the slate and each of its campaigns.
-//! 2. [`Auction::award`] lets the paid campaigns and then the opt-ins enter, and tells each cell how it has fared.
-//! 3. [`Auction::cost`] gives the surface's meter what the played winners cost the listener.
+//! 2. [`Auction::contest`] lets the paid campaigns and then the opt-ins enter. It changes nothing.
+//! 3. If the caller takes tokens and a winner gets none, [`Auction::exclude`] prepares another contest.
+//! 4. [`Auction::conclude`] tells each cell how it has fared in the final contest, and measures the slate.
 
-use std::borrow::Cow;
+mod conclude;
+mod contest;
 
 use andante_api::v1::DecisionReason;
-use andante_base::owners;
 use andante_campaign::{
     goal::GoalKind,
-    listener_cost::{Ceiling, SlateCost},
+    listener_cost::Ceiling,
     merge::Bid,
-    opt_in::OptInSlate,
-    score::{Intent, need},
+    score::need,
     slate::{Contest, Organic},
 };
 
-use crate::cell::{BidContext, Cell, ScoreQuery, SlateBid, Standing};
+pub use self::conclude::{Concluded, Loser};
+use crate::cell::{BidContext, CAPPED, Cell, Refusal, ScoreQuery, SlateBid};
+
+/// The most contests of one slate in which a new winner may ask for a token. Each can cost a call to a leader.
+const CONTESTS_MAX: u32 = 8;
 
 /// A request as the auction sees it.
 pub struct AuctionRequest<'a> {
     /// What the cells know of the request.
-    pub query: &'a ScoreQuery,
+    pub query: &'a ScoreQuery<'a>,
     /// The slate without promotion.
     pub organic: &'a Organic,
     /// The hash of each candidate's track.
@@ -31,6 +35,8 @@ pub struct AuctionRequest<'a> {
     pub relevances: &'a [f64],
     /// Whether something beside the cell keeps a campaign from promoting the candidate at a position, such as a block.
     pub is_barred: &'a dyn Fn(u32, &Cell) -> bool,
+    /// The most winners that the slate may have.
+    pub room: usize,
     /// Whether the cells must count nothing.
     pub is_dry_run: bool,
     /// Whether the result lists its losers.
@@ -46,23 +52,37 @@ pub struct Auction {
     /// its decision may not be the first reason that applies. It must be off for a preview and for an explained request.
     pub passes_out_of_reach: bool,
     /// The bids of this node's cells, each with its candidate and its entry among that candidate's campaigns.
-    pub bids: Vec<(u32, u32, SlateBid)>,
-    /// The offers for the second round, from any node.
-    pub opt_in_offers: Vec<Bid>,
+    pub cell_bids: Vec<(u32, u32, SlateBid)>,
+    /// The bids that can win the round of the paid campaigns, from any node.
+    pub paid: Vec<Bid>,
+    /// The same for the round of the opt-ins.
+    pub opt_ins: Vec<Bid>,
+    /// The campaigns of those bids that have a frequency cap, each with the room that it had before this slate.
+    cap_rooms: Vec<(u64, u32)>,
+    /// The candidate and the campaign of each bid that was taken out after a refusal.
+    excluded: Vec<(u32, u64, Refusal)>,
+    repetitions: u32,
 }
 
-/// The result of an auction.
+/// The result of a contest.
 pub struct Awarded {
     /// The winners, and the tracks that they displace.
     pub contest: Contest,
     /// The protected candidates, each with the entry of a campaign that protects it.
     pub protected: Vec<(u32, usize)>,
-    /// The campaigns whose offers were left out, because they would have displaced a track of their own.
+    /// The campaigns whose bids were left out, because they would have displaced a track of their own.
     pub withdrawn: Vec<u64>,
-    /// What the opt-ins of this node's cells did, apart from their cost.
-    opt_ins: OptInSlate,
-    /// If the request is explained, the candidate, the campaign, the decision and the score of each bid that did not win.
-    pub losers: Vec<(u32, u64, DecisionReason, f64)>,
+    /// The candidate and the campaign of each bid that was left out, because its frequency cap has no room for it.
+    pub beyond_cap: Vec<(u32, u64)>,
+}
+
+/// A winner that got no token.
+#[derive(Clone, Copy)]
+pub struct Refused {
+    /// Its campaign.
+    pub campaign: u64,
+    /// Whether its claim has met the frequency cap. The cell that refuses counts all other causes itself.
+    pub is_capped: bool,
 }
 
 impl Auction {
@@ -74,11 +94,20 @@ impl Auction {
             ceiling,
             has_choice: organic.has_many_candidates(),
         };
-        Self { context, protects_rivals, passes_out_of_reach: false, bids: Vec::new(), opt_in_offers: Vec::new() }
+        Self {
+            context,
+            protects_rivals,
+            passes_out_of_reach: false,
+            cell_bids: Vec::new(),
+            paid: Vec::new(),
+            opt_ins: Vec::new(),
+            cap_rooms: Vec::new(),
+            excluded: Vec::new(),
+            repetitions: 0,
+        }
     }
 
-    /// Asks a cell for its bid, and returns its offer for the paid round if it has one. `entry` is the cell's position
-    /// among the candidate's campaigns.
+    /// Asks a cell for its bid. `entry` is the cell's position among the candidate's campaigns.
     ///
     /// # Errors
     /// Why the candidate is no opportunity for this campaign.
@@ -90,17 +119,31 @@ impl Auction {
         (candidate, entry): (u32, u32),
         (track, relevance): (u64, f64),
         is_dry_run: bool,
-    ) -> Result<Option<Bid>, DecisionReason> {
+    ) -> Result<(), DecisionReason> {
         let need = need(relevance, self.context.cutoff);
         if self.passes_out_of_reach && cell.is_out_of_reach(need) {
             cell.pass_out_of_reach(query, (track, relevance), need);
             return Err(DecisionReason::BoostCap);
         }
         let bid = cell.bid_for_slate(query, self.context, (track, relevance), is_dry_run)?;
-        self.bids.push((candidate, entry, bid));
-        let mut offer = bid.offer(query, (candidate, entry), cell.key);
-        self.opt_in_offers.extend(offer.take_if(|_| bid.is_opt_in()));
-        Ok(offer)
+        self.cell_bids.push((candidate, entry, bid));
+        if let Some(competing) = bid.to_bid(query, (candidate, entry), cell.key) {
+            self.enter(competing, bid.is_opt_in(), bid.cap_room);
+        }
+        Ok(())
+    }
+
+    /// Adds a bid that another node has made. `cell` is this node's cell of the campaign.
+    pub fn add_remote(&mut self, bid: Bid, cell: &Cell, cap_room: u32) {
+        self.enter(bid, cell.view().settings.goal == GoalKind::OptIn, cap_room);
+    }
+
+    #[inline]
+    fn enter(&mut self, bid: Bid, is_opt_in: bool, cap_room: u32) {
+        if is_opt_in { &mut self.opt_ins } else { &mut self.paid }.push(bid);
+        if cap_room < u32::MAX {
+            self.cap_rooms.push((bid.campaign, cap_room));
+        }
     }
 
     /// Whether [`Auction::bid`] will read more of a cell than its reach.
@@ -109,164 +152,23 @@ impl Auction {
         !(self.passes_out_of_reach && cell.is_out_of_reach(need(relevance, self.context.cutoff)))
     }
 
-    /// Lets the paid `offers` and then the opt-ins enter the slate, at most `room` in all. Tells the cells what their
-    /// candidates needed. `cells` returns those of a candidate's campaigns, in the order of their entries.
-    pub fn award<'c, C: AsRef<Cell> + 'c>(
-        &self,
-        request: &AuctionRequest<'_>,
-        cells: impl Fn(u32) -> &'c [C],
-        offers: &[Bid],
-        room: usize,
-    ) -> Awarded {
-        let (contest, protected, withdrawn) = self.fair_contest(request, &cells, offers, room);
-        if request.query.intent != Intent::Preview && !request.is_dry_run {
-            self.charge_protection(request, &cells, &contest, &protected);
-            for position in contest.displaced_by_paid() {
-                let track = request.tracks[position as usize];
-                cells(position).iter().for_each(|cell| cell.as_ref().count_displaced(request.query, track));
-            }
+    /// Takes the campaigns of refused winners out of the next contest, apart from their bids that have a token. Before the
+    /// last contest, all bids without a token leave.
+    pub fn exclude(&mut self, refused: impl IntoIterator<Item = Refused>, has_token: impl Fn(&Bid) -> bool) {
+        for Refused { campaign, is_capped } in refused {
+            let refusal = if is_capped { CAPPED } else { (None, DecisionReason::NoAllowance) };
+            self.take_out(|bid| bid.campaign == campaign && !has_token(bid), refusal);
         }
-        let mut losers = Vec::new();
-        let mut opt_ins = OptInSlate::default();
-        for (candidate, entry, bid) in &self.bids {
-            let cell = cells(*candidate)[*entry as usize].as_ref();
-            let reason = if bid.is_opt_in() {
-                let lacks_room = contest.winners.len() >= room && bid.can_win();
-                let standing = (Standing::of_opt_in(&contest, *candidate), lacks_room);
-                cell.conclude_opt_in(request.query, bid, standing, &mut opt_ins, request.is_dry_run)
-            } else if is_moved_by_opt_in(&contest, cells(*candidate), *candidate, cell) {
-                cell.pass_to_opt_in(request.query)
-            } else if withdrawn.contains(&cell.key) && bid.can_win() {
-                cell.pass_for_own_track(request.query)
-            } else {
-                cell.conclude(request.query, bid, Standing::of(&contest, *candidate), request.is_dry_run)
-            };
-            if request.explains && reason != DecisionReason::Promoted {
-                let has_competed = matches!(reason, DecisionReason::Outbid | DecisionReason::NoSlot);
-                losers.push((*candidate, cell.key, reason, if has_competed { bid.score() } else { 0.0 }));
-            }
-        }
-        // Other nodes send an opt-in's score but not its boost cap, so the score serves as a lower bound for the cap.
-        opt_ins.boost_cap = self.opt_in_offers.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
-        Awarded { contest, protected, withdrawn, opt_ins, losers }
-    }
-
-    /// Takes credit from the campaigns that protect tracks. If protection has cost another campaign a play that no higher
-    /// boost can make up for, each track in the way counts. Otherwise only a part of the tracks that it has saved count.
-    fn charge_protection<'c, C: AsRef<Cell> + 'c>(
-        &self,
-        request: &AuctionRequest<'_>,
-        cells: impl Fn(u32) -> &'c [C],
-        contest: &Contest,
-        protected: &[(u32, usize)],
-    ) {
-        let is_shut_out = |(candidate, _, bid): &(u32, u32, SlateBid)| {
-            let standing = Standing::of(contest, *candidate);
-            bid.is_shut_out(standing) && !contest.is_opt_in(*candidate)
-        };
-        let is_harmful = contest.keeps_out() && self.bids.iter().any(is_shut_out);
-        let charged = if is_harmful { contest.contested() } else { contest.outranked() };
-        for (position, _) in request.organic.slate().rev().take(charged) {
-            if let Some((_, entry)) = protected.iter().find(|(candidate, _)| *candidate == position) {
-                cells(position)[*entry].as_ref().spare(request.query, request.tracks[position as usize], is_harmful);
-            }
+        self.repetitions += 1;
+        if self.repetitions >= CONTESTS_MAX {
+            self.take_out(|bid| !has_token(bid), (None, DecisionReason::NoSlot));
         }
     }
 
-    /// Plays the contest without the offers for which a label would pay although it gains nothing. Those are the offers
-    /// for a candidate that its opt-in moves anyway, and all offers of a campaign that would displace a track of its own.
-    /// Returns the contest, the protected candidates and those campaigns.
-    fn fair_contest<'c, C: AsRef<Cell> + 'c>(
-        &self,
-        request: &AuctionRequest<'_>,
-        cells: impl Fn(u32) -> &'c [C],
-        offers: &[Bid],
-        room: usize,
-    ) -> (Contest, Vec<(u32, usize)>, Vec<u64>) {
-        let cell_of = |offer: &Bid| cells(offer.candidate)[offer.entry as usize].as_ref();
-        let mut offers = Cow::Borrowed(offers);
-        let mut played = None;
-        if !self.opt_in_offers.is_empty() && !offers.is_empty() {
-            let mut free = self.opt_in_offers.clone();
-            free.sort_unstable_by_key(|offer| offer.candidate);
-            let has_opt_in = |paid: &Bid| {
-                let from = free.partition_point(|offer| offer.candidate < paid.candidate);
-                let mut rivals = free[from..].iter().take_while(|offer| offer.candidate == paid.candidate);
-                rivals.any(|offer| have_one_owner(cell_of(offer), cell_of(paid)))
-            };
-            if offers.iter().any(has_opt_in) {
-                let without: Vec<Bid> = offers.iter().filter(|paid| !has_opt_in(paid)).copied().collect();
-                let trial = self.contest(request, &cells, &without, room);
-                offers.to_mut().retain(|paid| !(trial.0.is_opt_in(paid.candidate) && has_opt_in(paid)));
-                played = (offers.len() == without.len()).then_some(trial);
-            }
-        }
-        let mut withdrawn = Vec::new();
-        // Each round removes a campaign.
-        loop {
-            let (contest, protected) = played.take().unwrap_or_else(|| self.contest(request, &cells, &offers, room));
-            let own = contest.self_displacer(|position| cells(position).iter().map(|holder| holder.as_ref().key));
-            let Some(key) = own else { return (contest, protected, withdrawn) };
-            offers.to_mut().retain(|offer| offer.campaign != key);
-            withdrawn.push(key);
+    fn take_out(&mut self, leaves: impl Fn(&Bid) -> bool, refusal: Refusal) {
+        for bids in [&mut self.paid, &mut self.opt_ins] {
+            self.excluded
+                .extend(bids.extract_if(.., |bid| leaves(bid)).map(|bid| (bid.candidate, bid.campaign, refusal)));
         }
     }
-
-    /// Plays both rounds, and returns the result with the protected candidates.
-    fn contest<'c, C: AsRef<Cell> + 'c>(
-        &self,
-        request: &AuctionRequest<'_>,
-        cells: impl Fn(u32) -> &'c [C],
-        offers: &[Bid],
-        room: usize,
-    ) -> (Contest, Vec<(u32, usize)>) {
-        let mut protected = Vec::new();
-        let mut is_protected = |position: u32, counts: &dyn Fn(&Cell) -> bool| {
-            let protects = |cell: &Cell| {
-                counts(cell)
-                    && cell.protects(request.query, request.tracks[position as usize])
-                    && !(request.is_barred)(position, cell)
-            };
-            let protector = cells(position).iter().map(C::as_ref).position(protects);
-            protected.extend(protector.map(|entry| (position, entry)));
-            protector.is_some()
-        };
-        // Without the protection of rivals, a campaign still protects its tracks in the slates that it bids for.
-        let mut bidders: Vec<u64> = Vec::new();
-        if !self.protects_rivals {
-            bidders.extend(offers.iter().map(|bid| bid.campaign));
-            bidders.sort_unstable();
-        }
-        let stops_paid = |cell: &Cell| {
-            (self.protects_rivals || bidders.binary_search(&cell.key).is_ok())
-                && cell.view().settings.goal != GoalKind::OptIn
-        };
-        let mut contest =
-            request.organic.contest(request.relevances, offers, room, |position| is_protected(position, &stops_paid));
-        if !self.opt_in_offers.is_empty() || self.bids.iter().any(|(.., bid)| bid.is_opt_in()) {
-            let is_spared = |position| is_protected(position, &|_| true);
-            contest.admit_opt_ins(request.relevances, &self.opt_in_offers, room, is_spared);
-        }
-        (contest, protected)
-    }
-
-    /// What the meter learns from the slate in which these winners are played.
-    pub fn cost(&self, awarded: &Awarded, relevances: &[f64], played: &[Bid]) -> SlateCost {
-        let contest = &awarded.contest;
-        SlateCost {
-            opt_ins: OptInSlate { cost: contest.opt_in_cost(relevances, played), ..awarded.opt_ins },
-            displacement: contest.displacement(played),
-            ..SlateBid::summary(self.bids.iter().map(|(.., bid)| bid), self.context, contest.cost(relevances, played))
-        }
-    }
-}
-
-fn have_one_owner(one: &Cell, other: &Cell) -> bool {
-    owners::normal(&one.view().settings.owner) == owners::normal(&other.view().settings.owner)
-}
-
-/// Whether an opt-in of a paid campaign's owner has won a candidate. `cells` are those of the candidate.
-fn is_moved_by_opt_in<C: AsRef<Cell>>(contest: &Contest, cells: &[C], candidate: u32, paid: &Cell) -> bool {
-    let winner = contest.winner(candidate).filter(|_| contest.is_opt_in(candidate));
-    winner.is_some_and(|winner| have_one_owner(cells[winner.entry as usize].as_ref(), paid))
 }

@@ -18,9 +18,6 @@ use crate::{
     shard::Shard,
 };
 
-/// After this many steps, the cell forgets the tokens that have left the frequency cap's window.
-const FORGET_EVERY_STEPS: u64 = 1_000;
-
 /// Messages to a campaign's actor.
 #[derive(Debug)]
 pub(super) enum CampaignMessage {
@@ -101,7 +98,6 @@ pub(super) struct ActorState {
     clock: Arc<NodeClock>,
     metrics: Arc<Metrics>,
     supervisor: ActorRef<ShardMessage>,
-    steps: u64,
     /// This campaign's part of the shard's stranded money.
     stranded_micros: u64,
 }
@@ -156,7 +152,7 @@ impl ActorState {
         };
         let guard = SealGuard { cell: cell.clone(), epoch: holder.cell_epoch, end_state: Some(HolderState::Failed) };
         let executor = Executor::start(cell, controller, inherited_allowance);
-        let mut state = Self { guard, executor, shard, clock, metrics, supervisor, steps: 0, stranded_micros: 0 };
+        let mut state = Self { guard, executor, shard, clock, metrics, supervisor, stranded_micros: 0 };
         state.step();
         Ok(Box::new(state))
     }
@@ -185,10 +181,6 @@ impl ActorState {
         self.shard.count_step(self.cell().key, traffic.opportunities);
         if let Some(status) = status {
             self.set_stranded(status.stranded_micros);
-        }
-        self.steps += 1;
-        if self.steps.is_multiple_of(FORGET_EVERY_STEPS) {
-            self.cell().frequency_cap().forget_lapsed(at.now_ms);
         }
         let shrinks = self.cell().tokens().take_shrinks();
         self.send(ActorRequest {

@@ -94,8 +94,9 @@
 //!
 //!   One operation can empty several nodes. Outside the log, requests for tokens share a call ([`SHARED_TAKES`]), and a
 //!   node that leaves hands over its counts for forecasts ([`HANDED_COUNTS`]).
-//! - **8** This level is not released yet. A node reports that it is stopping. That needs no check, because older programs
-//!   ignore it.
+//! - **8** This level is not released yet. A request can carry its listener's history, and the book then records no play for
+//!   the frequency cap ([`LISTENER_HISTORY`]). A node reports that it is stopping, or that its memory for frequency caps is full.
+//!   Those reports need no check, because older programs ignore them.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -120,6 +121,9 @@ use crate::{records::SurfaceList, wire_spec};
 
 /// Highest feature level that this program supports.
 pub const FEATURE_LEVEL: u32 = 8;
+
+/// From this level on frequency caps are counted in the history of a request that has one.
+pub const LISTENER_HISTORY: u32 = 8;
 
 /// Programs of this level count requests for forecasts. The cluster may have a lower one, because the log is not involved.
 pub const FORECASTS: u32 = 5;
@@ -315,6 +319,7 @@ pub fn needed_by(spec: &Spec, level: u32) -> Option<&'static Setting> {
 pub fn outcome(level: u32, mut outcome: Outcome) -> Outcome {
     outcome.on_time_only &= level >= LATE_OUTCOMES;
     outcome.new_listener &= level >= AUDIENCES;
+    outcome.has_history &= level >= LISTENER_HISTORY;
     if level < LAST_REPORTS && std::mem::take(&mut outcome.last) {
         // Older programs read a length only from a stream, and a long play must bill even if a skip has ended it.
         if outcome.kind() == OutcomeKind::Skip && outcome.stream_ms > 0 {

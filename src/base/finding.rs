@@ -35,6 +35,7 @@ kinds! {
     ClockUnconfirmed = "clock_unconfirmed",
     DiskFills = "disk_fills",
     WorkFails = "work_fails",
+    CapMemoryFull = "cap_memory_full",
     ReplicasDiffer = "replicas_differ",
     NodeSilent = "node_silent",
     MajorityLost = "majority_lost",
@@ -72,7 +73,7 @@ kinds! {
 }
 
 /// The kinds that need an operator although the cluster itself is healthy.
-pub const WARNINGS: [Kind; 8] = [
+pub const WARNINGS: [Kind; 9] = [
     Kind::CallersRefused,
     Kind::ReportsStopped,
     Kind::SupervisorRestarts,
@@ -81,6 +82,7 @@ pub const WARNINGS: [Kind; 8] = [
     Kind::ClockUnconfirmed,
     Kind::DiskFills,
     Kind::WorkFails,
+    Kind::CapMemoryFull,
 ];
 
 /// Whether a note of the status has one of those kinds.

@@ -29,6 +29,11 @@ pub fn chance(seed: u64, campaign: u64) -> u64 {
 }
 
 impl Bid {
+    /// Whether both are the bid of one campaign for one candidate.
+    pub fn is_for_same(&self, other: &Bid) -> bool {
+        (self.candidate, self.campaign) == (other.candidate, other.campaign)
+    }
+
     /// Who gets a candidate that several campaigns promote: the dearest, then whom chance prefers. Their scores say how
     /// far each is behind its plan: the one that is ahead would get all, and none after that, by turns.
     pub(crate) fn prevails(&self, other: &Bid) -> Ordering {

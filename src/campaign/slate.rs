@@ -4,123 +4,19 @@
 //! relevant organic track that is not protected, the next candidate displaces the next track, and so on. A candidate's
 //! *cutoff* is the value that it must beat after all other boosts.
 //!
-//! A winner takes the position of a displaced track, so that no other track moves down.
+//! A winner takes the position of a displaced track, so that no other track moves down. Pinned tracks take no part.
 //!
 //! Paid campaigns compete as if no opt-in existed. Opt-ins then compete in a second round for the tracks that are left.
 
+mod organic;
+
 use std::cmp::Reverse;
 
+pub use self::organic::{Organic, SlateRule, counted_from};
+use self::organic::{Rank, rank, value_of};
 use crate::merge::Bid;
 
-const MANY_CANDIDATES: usize = 50;
-
-/// What a request says about its slate. A value of 0 means that the request does not say.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct SlateRule {
-    /// The number of tracks that the caller will play.
-    pub length: usize,
-    /// The lowest relevance in the organic slate, from a caller with rules of its own.
-    pub cutoff: f64,
-    /// Candidates down to this rank are not promoted.
-    pub organic_depth: usize,
-}
-
-/// Sorts candidates by falling value, and equal ones by their position. The clients break ties in the same way.
-type Rank = (Reverse<u64>, u32);
-
-/// The bits of numbers from 0 on sort like the numbers. The addition turns -0 into 0.
-fn rank(position: u32, value: f64) -> Rank {
-    (Reverse((value + 0.0).to_bits()), position)
-}
-
-fn value_of((Reverse(bits), _): Rank) -> f64 {
-    f64::from_bits(bits)
-}
-
-/// The candidates that a listener hears without promotion.
-#[derive(Clone, Debug, Default)]
-pub struct Organic {
-    rule: SlateRule,
-    /// The organic slate, best first.
-    slate: Vec<Rank>,
-    /// The last candidate that is in the slate or within the organic depth.
-    last: Option<Rank>,
-    candidates: usize,
-}
-
 impl Organic {
-    /// Ranks a request's candidates. Each relevance is at least 0, or NaN for a candidate that takes no part.
-    pub fn new(rule: SlateRule, relevances: &[f64]) -> Self {
-        if rule == SlateRule::default() {
-            return Self::default();
-        }
-        let mut ranks = Vec::with_capacity(relevances.len());
-        let valid = (0..).zip(relevances).filter(|(_, relevance)| !relevance.is_nan());
-        ranks.extend(valid.map(|(position, relevance)| rank(position, *relevance)));
-        let length = if rule.cutoff > 0.0 {
-            ranks.iter().filter(|rank| value_of(**rank) >= rule.cutoff).count()
-        } else {
-            rule.length
-        };
-        let depth = length.max(rule.organic_depth);
-        if depth < ranks.len() {
-            ranks.select_nth_unstable(depth);
-            ranks.truncate(depth);
-        }
-        ranks.sort_unstable();
-        let last = ranks.last().copied();
-        ranks.truncate(length);
-        Self { rule, slate: ranks, last, candidates: relevances.len() }
-    }
-
-    /// The rule by which it was ranked.
-    pub fn rule(&self) -> SlateRule {
-        self.rule
-    }
-
-    /// Whether the request says where its slate ends.
-    pub fn has_slate(&self) -> bool {
-        self.rule.length > 0 || self.rule.cutoff > 0.0
-    }
-
-    /// Whether the request has as many candidates as a real ranker sends. A trial by hand has fewer.
-    pub fn has_many_candidates(&self) -> bool {
-        self.candidates >= MANY_CANDIDATES
-    }
-
-    /// The number of tracks that the caller will play.
-    pub fn length(&self) -> usize {
-        if self.rule.length > 0 { self.rule.length } else { self.slate.len().max(1) }
-    }
-
-    /// The position and the relevance of each candidate in the slate, best first.
-    pub fn slate(&self) -> impl DoubleEndedIterator<Item = (u32, f64)> {
-        self.slate.iter().map(|rank| (rank.1, value_of(*rank)))
-    }
-
-    /// Whether a candidate is in the slate or within the organic depth.
-    #[inline]
-    pub fn contains(&self, position: u32, relevance: f64) -> bool {
-        self.last.is_some_and(|last| !relevance.is_nan() && rank(position, relevance) <= last)
-    }
-
-    /// The lowest relevance in the slate. No candidate has a lower cutoff.
-    pub fn cutoff(&self) -> f64 {
-        if self.unnamed() > 0 { self.rule.cutoff } else { self.slate.last().copied().map_or(0.0, value_of) }
-    }
-
-    /// The tracks of the caller's slate that are not among the candidates. They count as having the cutoff's relevance.
-    fn unnamed(&self) -> usize {
-        if self.rule.cutoff > 0.0 { self.length().saturating_sub(self.slate.len()) } else { 0 }
-    }
-
-    /// The summed relevance of the slate. If more candidates reach the caller's cutoff than it plays, their mean counts.
-    fn relevance(&self) -> f64 {
-        let named: f64 = self.slate.iter().copied().map(value_of).sum();
-        named * (self.length() as f64 / self.slate.len().max(1) as f64).min(1.0)
-            + self.unnamed() as f64 * self.rule.cutoff
-    }
-
     /// Lets at most `room` candidates enter the slate. No bid may be for an organic candidate.
     pub fn contest(
         &self,
@@ -129,7 +25,7 @@ impl Organic {
         room: usize,
         mut is_protected: impl FnMut(u32) -> bool,
     ) -> Contest {
-        let mut displaceable = vec![(None, self.rule.cutoff); self.unnamed()];
+        let mut displaceable = vec![(None, self.rule().cutoff); self.unnamed()];
         let mut protected = Vec::new();
         for &rank in self.slate.iter().rev() {
             if is_protected(rank.1) {
@@ -140,13 +36,28 @@ impl Organic {
         }
         let winner_positions = vec![None; relevances.len()];
         let relevance = self.relevance();
-        let unnamed = std::iter::repeat_n(self.rule.cutoff, self.unnamed());
+        let unnamed = std::iter::repeat_n(self.rule().cutoff, self.unnamed());
         let rising = unnamed.chain(self.slate.iter().rev().copied().map(value_of)).collect();
         let mut contest =
             Contest { winner_positions, protected, relevance, rising, unnamed: self.unnamed(), ..Contest::default() };
         contest.cutoffs =
             contest.fill(relevances, bids, displaceable.iter().map(|(_, relevance)| *relevance), room, false);
         Contest { paid: contest.winners.len(), opt_in_cutoffs: contest.cutoffs, displaceable, ..contest }
+    }
+
+    /// The positions of the tracks to play, in order, if these winners of the contest are played. A sorted slate has no
+    /// candidate with a negative relevance or with none.
+    pub fn arrange(&self, contest: &Contest, relevances: &[f64], played: &[Bid]) -> Vec<u32> {
+        if !self.rule().is_own {
+            let mut slate = contest.slate(relevances, played);
+            slate.splice(..0, self.pinned().iter().copied());
+            return slate;
+        }
+        let mut slate: Vec<u32> = (0..self.length().min(relevances.len()) as u32).collect();
+        for (winner, displaced) in contest.displaced(played) {
+            slate[displaced as usize] = winner;
+        }
+        slate
     }
 }
 
@@ -376,7 +287,13 @@ impl Contest {
         paid.clone().zip(0..).chain(opt_ins.zip(self.open_to_opt_ins(paid.count())))
     }
 
-    /// The share of the slate's summed relevance that is lost if these winners are played.
+    /// The candidate of each of these winners, with the candidate that it displaces.
+    pub fn displaced<'a>(&'a self, played: &'a [Bid]) -> impl Iterator<Item = (u32, u32)> {
+        self.exchanges(played).filter_map(|(bid, out)| Some((bid.candidate, self.displaceable[out].0?)))
+    }
+
+    /// The share of the slate's summed relevance that is lost if these winners are played. In an own slate, a winner can be
+    /// more relevant than the track that it displaces. It then costs nothing, and does not make up for the others.
     pub fn cost(&self, relevances: &[f64], played: &[Bid]) -> f64 {
         self.cost_of(relevances, self.exchanges(played))
     }
@@ -387,7 +304,7 @@ impl Contest {
     }
 
     fn cost_of<'a>(&self, relevances: &[f64], exchanges: impl Iterator<Item = (&'a Bid, usize)>) -> f64 {
-        let lost = exchanges.map(|(bid, out)| self.displaceable[out].1 - relevances[bid.candidate as usize]);
+        let lost = exchanges.map(|(bid, out)| (self.displaceable[out].1 - relevances[bid.candidate as usize]).max(0.0));
         if self.relevance > 0.0 { (lost.fold(0.0, |sum, lost| sum + lost) / self.relevance).min(1.0) } else { 0.0 }
     }
 
@@ -411,7 +328,7 @@ impl Contest {
 
     /// The positions of the slate's tracks in the order of play, if these winners are played. The winner with the highest
     /// boosted value takes the first free position.
-    pub fn slate(&self, relevances: &[f64], played: &[Bid]) -> Vec<u32> {
+    fn slate(&self, relevances: &[f64], played: &[Bid]) -> Vec<u32> {
         let mut displaced = self.exchanges(played).map(|(_, out)| out).peekable();
         let mut positions: Vec<(Rank, Option<u32>)> = Vec::with_capacity(self.rising.len());
         for (at, &(position, value)) in self.displaceable.iter().enumerate() {

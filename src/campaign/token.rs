@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | version | 1 | 1 | 1 |
 //! | key id | 1 | 1 | 1 |
-//! | incarnation of the cluster | 4 | 4 | 4 |
+//! | incarnation of the cluster, with [`Origin::has_history`] as its top bit in version 3 | 4 | 4 | 4 |
 //! | campaign: hash of its name | 8 | 8 | 8 |
 //! | incarnation of the campaign | 4 | 4 | 4 |
 //! | allowance | 4 | 4 | 4 |
@@ -68,6 +68,9 @@ const HOLD_OUT: u64 = 1;
 const OWN_HOLD: u64 = 2;
 const MEASURED: u64 = 4;
 const METHOD_SHIFT: u32 = 3;
+/// The flags have no free bit, and a new version would break the programs that derive placement ids from tokens. The
+/// incarnation of a cluster counts its restores, so it never reaches this bit.
+const HAS_HISTORY: u32 = 1 << 31;
 
 const _: () = assert!(ALLOWANCE_TOKENS_MAX <= 1 << 16, "a sequence number has two bytes in version 2");
 
@@ -150,12 +153,14 @@ pub struct Origin {
     pub measured: bool,
     /// How it counts for lift.
     pub method: Method,
+    /// Whether the request carried the listener's history. Only version 3 keeps it, and a placement id does not.
+    pub has_history: bool,
 }
 
 impl Origin {
     #[inline]
     fn write(self, token: &mut Writer) -> &mut Writer {
-        let Self { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method } = self;
+        let Self { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method, .. } = self;
         let flags = (u64::from(hold_out) * HOLD_OUT)
             | (u64::from(own_hold) * OWN_HOLD)
             | (u64::from(measured) * MEASURED)
@@ -173,7 +178,7 @@ impl Origin {
         let flags = read.take(1);
         let [hold_out, own_hold, measured] = [HOLD_OUT, OWN_HOLD, MEASURED].map(|flag| flags & flag != 0);
         let method = Method::from_bits(flags >> METHOD_SHIFT);
-        Self { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method }
+        Self { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method, has_history: false }
     }
 }
 
@@ -271,7 +276,9 @@ impl TokenKeys {
             TokenDetails::V3(_) => (3, 2),
         };
         let mut token = Writer::with_capacity(TOKEN_V2_BYTES);
-        token.put(1, version).put(1, self.current_id()).put(4, self.cluster_incarnation);
+        let has_history = matches!(fields.details, TokenDetails::V3(origin) if origin.has_history);
+        let incarnation = self.cluster_incarnation | (u32::from(has_history) * HAS_HISTORY);
+        token.put(1, version).put(1, self.current_id()).put(4, incarnation);
         token.put(8, fields.campaign).put(4, fields.incarnation);
         token.put(4, fields.number).put(sequence_bytes, fields.sequence).put(8, fields.listener);
         match fields.details {
@@ -301,7 +308,8 @@ impl TokenKeys {
         };
         let mut read = Reader::new(&token[1..]);
         let key_id = read.take(1) as u8;
-        let incarnation = read.take(4) as u32;
+        let marked = read.take(4) as u32;
+        let incarnation = marked & !HAS_HISTORY;
         let mac_bytes = if version == 3 { MAC_BYTES - ID_MAC_BYTES } else { MAC_BYTES };
         match (self.verify(key_id, token, mac_bytes), incarnation.cmp(&self.cluster_incarnation)) {
             (Ok(()) | Err(TokenError::Key | TokenError::KeyAhead), Ordering::Less) => {
@@ -321,7 +329,7 @@ impl TokenKeys {
             2 => TokenDetails::V2(Origin::read(&mut read)),
             _ => {
                 listener ^= self.derive(self.key(key_id)?, &token[POSITION], &token[ORIGIN_BYTES]).listener_mask;
-                TokenDetails::V3(Origin::read(&mut read))
+                TokenDetails::V3(Origin { has_history: marked & HAS_HISTORY != 0, ..Origin::read(&mut read) })
             }
         };
         Ok(TokenFields { campaign, incarnation, number, sequence, listener, details })

@@ -113,11 +113,18 @@ impl Router {
     }
 
     /// The query of a request, with the time now. The fields that only bids need are neutral.
-    pub(crate) fn score_query(&self, listener: u64, surface: u64, market: &[u8], intent: Intent) -> ScoreQuery {
+    pub(crate) fn score_query(
+        &self,
+        listener: u64,
+        surface: u64,
+        market: &[u8],
+        intent: Intent,
+    ) -> ScoreQuery<'static> {
         ScoreQuery {
             now_ms: self.topology.clock.now_ms(),
             monotonic_ms: self.topology.clock.monotonic_ms(),
             listener,
+            history: None,
             surface,
             market: market.try_into().unwrap_or_default(),
             intent,

@@ -73,6 +73,8 @@ mutants! {
     SilenceIgnored: "a node keeps issuing tokens although it no longer hears the leader",
     GrantedToAnybody: "the leader sends a node allowances that were granted to other nodes",
     CapPerNode: "for frequency caps a node counts only its own placements",
+    HistoryIgnored: "frequency caps do not count the promotions in a request's history",
+    PinMoved: "a pinned track of an own slate can be displaced",
     NothingHeldBack: "a cluster that continues without its majority holds no money back",
     JoinSettingIgnored: "a node that restarts does not look for its peers at the addresses of its `join` setting",
     NoRelay: "two nodes whose link is cut do not connect through a third one",

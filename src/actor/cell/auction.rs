@@ -40,14 +40,16 @@ pub struct SlateBid {
     pub(super) is_disliked: bool,
     is_held_back: bool,
     /// Why the campaign would get no placement even if its score were enough.
-    pub(super) refusal: Option<Refusal>,
+    pub(crate) refusal: Option<Refusal>,
+    /// How many placements the frequency cap has room for.
+    pub(crate) cap_room: u32,
 }
 
 impl SlateBid {
     /// The bid as it enters the contest. `position` has its [candidate](Bid::candidate) and its
     /// [place](Bid::entry). The result is `None` if it cannot win.
     #[inline]
-    pub fn offer(&self, query: &ScoreQuery, position: (u32, u32), campaign: u64) -> Option<Bid> {
+    pub fn to_bid(&self, query: &ScoreQuery, position: (u32, u32), campaign: u64) -> Option<Bid> {
         let Self { score, price_micros, .. } = *self;
         let (candidate, entry) = position;
         self.can_win().then(|| Bid {
@@ -139,11 +141,11 @@ impl Cell {
         let Admitted { track_quality, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
         let SampledBid { factor, wanted, score, competing } =
             view.bid_at(query, context, relevance, track_quality, query.random(self.key, track));
-        let refusal = match is_held_back {
-            true => Some((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
+        let delivery = match is_held_back {
+            true => Err((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
             // The checks cost more than the rest, and most candidates are out of reach.
-            false if wanted > need(relevance, context.cutoff) => self.check_delivery(query, &view).err(),
-            false => None,
+            false if wanted > need(relevance, context.cutoff) => self.check_delivery(query, &view),
+            false => Ok(0),
         };
         let cap = view.weights.boost_cap;
         let price_micros = view.settings.price_micros;
@@ -161,7 +163,8 @@ impl Cell {
             is_enough: competing > 0.0,
             is_disliked: track_quality.is_disliked,
             is_held_back,
-            refusal,
+            refusal: delivery.err(),
+            cap_room: delivery.unwrap_or(0),
         })
     }
 
@@ -191,7 +194,7 @@ impl Cell {
             return self.bid_without_slate(query, context, candidate, false).ok();
         }
         let bid = self.bid_for_slate(query, context, candidate, false).ok()?;
-        let winner = bid.offer(query, (0, 0), self.key).map(|offer| offer.campaign);
+        let winner = bid.can_win().then_some(self.key);
         let standing = Standing { cutoff: context.cutoff, winner };
         if bid.is_opt_in {
             self.conclude_opt_in(query, &bid, (standing, false), &mut OptInSlate::default(), false);

@@ -65,7 +65,7 @@ impl<'a> Follower<'a> {
     fn step(self, holder: Holder, at: Moment) -> TrafficUpdate {
         let tokens = self.0.tokens();
         let schedule = self.0.schedule();
-        let may_hold = self.may_hold(&self.0.view().settings);
+        let may_hold = self.may_hold(at.monotonic_ms);
         if tokens.block().is_some_and(|block| at.now_ms > block.issue_until_ms || !may_hold) {
             tokens.seal();
         }
@@ -88,7 +88,8 @@ impl<'a> Follower<'a> {
             self.0.schedule().request_step();
         }
         self.state().leader_lacks_tokens.store(!answer.has_tokens, Ordering::Relaxed);
-        let relies_on_leader = answer.is_refused || answer.quiet_ms > 0 && !self.may_hold(&self.0.view().settings);
+        let relies_on_leader =
+            answer.is_refused || answer.quiet_ms > 0 && !self.may_hold(self.0.schedule().last_step_ms());
         self.state().relies_on_leader.store(relies_on_leader, Ordering::Relaxed);
         if !self.0.shard.knows_listeners() {
             // Only a node without a replica in sync needs this. The book of any other node is as recent as the answer.
@@ -134,9 +135,16 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Whether this node may hold an allowance. With a frequency cap, it must know what listeners got from all nodes.
-    pub(super) fn may_hold(self, settings: &CellSettings) -> bool {
-        !settings.frequency.is_set() || self.0.shard.knows_listeners()
+    /// Whether this node may hold an allowance. With a frequency cap, it must know what listeners got from all nodes, or get
+    /// requests that say it.
+    pub(super) fn may_hold(self, monotonic_ms: u64) -> bool {
+        let shard = &self.0.shard;
+        !self.0.view().settings.frequency.is_set() || shard.knows_listeners() || shard.gets_histories(monotonic_ms)
+    }
+
+    /// Whether this node can apply the campaign's frequency cap to a request. Otherwise only the leader issues its token.
+    pub(super) fn can_count(self, query: &ScoreQuery, settings: &CellSettings) -> bool {
+        !settings.frequency.is_set() || query.history.is_some() || self.0.shard.knows_listeners()
     }
 
     /// Whether the leader had tokens when it last answered. Before its first answer, the cell assumes that it has.
@@ -145,9 +153,12 @@ impl<'a> Follower<'a> {
     }
 
     /// Whether it is worth asking the leader for a slot's token. The latest answer of a cell that relies on the leader may
-    /// be old, and it often dates from the moment after the leader's only token was taken. Free money then decides.
-    pub(super) fn expects_token(self, query: &ScoreQuery) -> bool {
-        self.leader_has_tokens() || self.relies_on_leader() && self.0.can_get_allowance(query.moment())
+    /// be old, and it often dates from the moment after the leader's only token was taken. Free money then decides. It also
+    /// decides for a request that cannot use this node's own allowance.
+    pub(super) fn expects_token(self, query: &ScoreQuery, settings: &CellSettings) -> bool {
+        let has_unusable = || !self.can_count(query, settings) && self.0.shard.gets_histories(query.monotonic_ms);
+        self.leader_has_tokens()
+            || (self.relies_on_leader() || has_unusable()) && self.0.can_get_allowance(query.moment())
     }
 
     pub(super) fn relies_on_leader(self) -> bool {

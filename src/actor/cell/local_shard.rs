@@ -15,10 +15,15 @@ use andante_cluster::ShardId;
 use andante_machine::mutant;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::NodeMemory;
+use super::{CapMemory, NodeMemory};
 
 /// Cells issue tokens for this long after the shard's leader last answered their node. An election ends much sooner.
 pub const LEADER_SILENCE_MS: u64 = 5_000;
+
+/// After a request with a history, a node without a replica holds allowances of capped campaigns for this long.
+const HISTORY_LASTS_MS: u64 = 600_000;
+/// The news that another replica has no memory left for frequency caps holds for this long. Nodes repeat it each second.
+const CAP_MEMORY_NEWS_MS: u64 = 3_000;
 
 /// The most issued tokens that wait to be sent to other nodes. Those nodes count further ones when they have outcomes.
 const ISSUED_MAX: usize = 65_536;
@@ -82,6 +87,10 @@ pub struct LocalShard {
     quarantined: Mutex<Vec<u64>>,
     /// The cells have the counts for frequency caps.
     knows_listeners: AtomicBool,
+    /// Until this monotonic time, the node expects further requests with a history for capped campaigns.
+    histories_until_ms: AtomicU64,
+    /// Until this monotonic time, another replica has no memory left for frequency caps.
+    cap_memory_full_until_ms: AtomicU64,
     /// Issued tokens that other nodes do not know of yet.
     issued: Mutex<Vec<IssuedToken>>,
     /// The monotonic time of the first take since the supervisor's previous tick, or 0 if there was none.
@@ -110,6 +119,8 @@ impl LocalShard {
             timers: Mutex::default(),
             quarantined: Mutex::default(),
             knows_listeners: AtomicBool::new(false),
+            histories_until_ms: AtomicU64::new(0),
+            cap_memory_full_until_ms: AtomicU64::new(0),
             issued: Mutex::default(),
             unseen_take_ms: AtomicU64::new(0),
         })
@@ -189,7 +200,7 @@ impl LocalShard {
         }
     }
 
-    /// Whether cells on this node can enforce frequency caps. That needs a local replica that is in sync.
+    /// Whether cells on this node can enforce frequency caps without a history. That needs a local replica that is in sync.
     pub fn knows_listeners(&self) -> bool {
         self.knows_listeners.load(Ordering::Acquire)
     }
@@ -197,6 +208,38 @@ impl LocalShard {
     /// Sets [`LocalShard::knows_listeners`].
     pub fn set_knows_listeners(&self, knows: bool) {
         self.knows_listeners.store(knows, Ordering::Release);
+    }
+
+    /// Records a request with a history for a capped campaign.
+    #[inline]
+    pub(super) fn note_history(&self, monotonic_ms: u64) {
+        let until_ms = monotonic_ms + HISTORY_LASTS_MS;
+        // Writing at each request would take the cache line from the other threads that score.
+        if until_ms >= self.histories_until_ms.load(Ordering::Relaxed) + 1_000 {
+            self.histories_until_ms.store(until_ms, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether there was such a request lately.
+    pub(super) fn gets_histories(&self, monotonic_ms: u64) -> bool {
+        monotonic_ms < self.histories_until_ms.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the frequency caps in all shards of this node.
+    pub fn cap_memory(&self) -> &CapMemory {
+        &self.memory.caps
+    }
+
+    /// Whether a node with a replica has no memory left for frequency caps. Every replica counts each placement of a
+    /// request without a history, so no node may make one.
+    pub fn is_cap_memory_full(&self, monotonic_ms: u64) -> bool {
+        monotonic_ms < self.cap_memory_full_until_ms.load(Ordering::Relaxed)
+            || self.memory.caps.is_full() && (self.knows_listeners() || self.hosts_actors())
+    }
+
+    /// Records the news that another replica has no memory left for frequency caps.
+    pub fn note_cap_memory_full(&self, monotonic_ms: u64) {
+        self.cap_memory_full_until_ms.store(monotonic_ms + CAP_MEMORY_NEWS_MS, Ordering::Relaxed);
     }
 
     /// Queues a token that other nodes must count for a frequency cap.

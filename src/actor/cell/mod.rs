@@ -24,6 +24,7 @@
 mod auction;
 mod bid;
 mod block;
+mod cap_memory;
 mod claiming;
 mod follower;
 mod frequency_cap;
@@ -51,11 +52,13 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
 pub use self::bid::BidContext;
+pub(crate) use self::scoring::{CAPPED, Refusal};
 pub use andante_campaign::token::track_key;
 
 pub use self::{
     auction::{SlateBid, Standing},
     block::{Block, Granted},
+    cap_memory::CapMemory,
     claiming::{ClaimRefused, WaitingClaim},
     follower::Follower,
     frequency_cap::FrequencyCap,
@@ -73,7 +76,7 @@ pub use self::{
 use andante_campaign::{
     book::CampaignState,
     controller::{Guidance, PacingStatus},
-    guardrails::{FrequencyFilter, Heard},
+    guardrails::FrequencyFilter,
     proto::{Spec, TrackPlays},
     quality::Qualities,
     score::Weights,
@@ -104,7 +107,7 @@ pub struct Cell {
     state: AtomicU8,
     funds: Funds,
     reach: reach::Reach,
-    /// Allocated when the campaign first has a frequency cap.
+    /// Allocated when the campaign first has a frequency cap, on a node with a replica.
     frequency: OnceLock<Box<Mutex<FrequencyFilter>>>,
     /// Allocated with the first traffic or the first holder, because it is most of a cell's memory.
     activity: OnceLock<Box<Activity>>,
@@ -139,19 +142,14 @@ impl Cell {
         let qualities = known.inherit(booking, own, &settings.tracks, &plays, now_ms);
         drop(known);
         let view = View { settings, weights, qualities };
-        let cell = Self::dormant(shard, (campaign.key, campaign.incarnation), view, campaign.heard.clone());
+        let cell = Self::listed(shard, (campaign.key, campaign.incarnation), view);
+        cell.frequency_cap().follow_book(campaign);
         cell.funds.follow_book(campaign);
         cell
     }
 
     /// Creates a dormant cell for a campaign (key, incarnation) whose shard has no replica on this node.
-    pub fn listed(shard: Arc<LocalShard>, campaign: (u64, u32), view: View) -> Self {
-        Self::dormant(shard, campaign, view, Heard::default())
-    }
-
-    fn dormant(shard: Arc<LocalShard>, (key, incarnation): (u64, u32), view: View, heard: Heard) -> Self {
-        let limit = view.settings.frequency;
-        let filter = limit.is_set().then(|| Box::new(Mutex::new(FrequencyFilter::new(limit, heard))));
+    pub fn listed(shard: Arc<LocalShard>, (key, incarnation): (u64, u32), view: View) -> Self {
         Self {
             key,
             incarnation,
@@ -160,7 +158,7 @@ impl Cell {
             view: ArcSwap::from_pointee(view),
             state: AtomicU8::new(HolderState::Dormant as u8),
             funds: Funds::default(),
-            frequency: filter.map(OnceLock::from).unwrap_or_default(),
+            frequency: OnceLock::new(),
             activity: OnceLock::new(),
         }
     }

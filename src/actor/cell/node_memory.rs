@@ -10,6 +10,8 @@ use andante_campaign::{
 };
 use parking_lot::Mutex;
 
+use super::CapMemory;
+
 /// Owners whose names have the same hash share their free protection credits.
 const OWNER_SLOTS: usize = 4_096;
 /// A slot has the day above these bits, and the credits that were used on it in them.
@@ -21,6 +23,7 @@ pub struct NodeMemory {
     pub(super) skips: Mutex<KnownSkips>,
     pub(super) usual_skips: Mutex<UsualSkips>,
     free_credits: Box<[AtomicU32]>,
+    pub(super) caps: CapMemory,
 }
 
 impl Default for NodeMemory {
@@ -29,6 +32,7 @@ impl Default for NodeMemory {
             skips: Mutex::default(),
             usual_skips: Mutex::default(),
             free_credits: (0..OWNER_SLOTS).map(|_| AtomicU32::new(0)).collect(),
+            caps: CapMemory::default(),
         }
     }
 }

@@ -98,7 +98,12 @@ impl<'a> Schedule<'a> {
 
     /// Whether a whole tick has passed since the previous step.
     pub(super) fn has_waited_a_tick(self, monotonic_ms: u64) -> bool {
-        monotonic_ms >= self.cadence().last_step_ms + self.0.shard.tick_ms
+        monotonic_ms >= self.last_step_ms() + self.0.shard.tick_ms
+    }
+
+    /// The monotonic time of the previous step.
+    pub(super) fn last_step_ms(self) -> u64 {
+        self.cadence().last_step_ms
     }
 
     /// Returns whether the cell should step at this tick. If it should not, sets the timer.
@@ -110,7 +115,7 @@ impl<'a> Schedule<'a> {
             WakeReason::Timer(at_ms) if at_ms != timer_ms => return false,
             WakeReason::Timer(_) => {}
         }
-        let due_ms = self.outlook(self.0.tokens().block().as_deref()).due_ms(at, self.backlog());
+        let due_ms = self.outlook(self.0.tokens().block().as_deref()).due_ms(at, self.backlog(at.monotonic_ms));
         if due_ms <= at.monotonic_ms {
             self.sleep();
             return true;
@@ -177,7 +182,7 @@ impl<'a> Schedule<'a> {
 
     /// How long the cell's step may wait while the steps of other cells are due too.
     pub(crate) fn patience_ms(self, monotonic_ms: u64) -> u64 {
-        self.cadence().patience_ms(monotonic_ms, self.backlog())
+        self.cadence().patience_ms(monotonic_ms, self.backlog(monotonic_ms))
     }
 
     /// Whether there were opportunities since the previous step.
@@ -219,7 +224,7 @@ impl<'a> Schedule<'a> {
         Outlook { site, cadence: self.cadence(), takes, supply: block.map(Block::supply) }
     }
 
-    fn backlog(self) -> Backlog {
+    fn backlog(self, monotonic_ms: u64) -> Backlog {
         let cell = self.0;
         let follower = self.0.follower();
         Backlog {
@@ -230,7 +235,7 @@ impl<'a> Schedule<'a> {
             may_request: !cell.shard.hosts_actors()
                 && follower.leader_has_tokens()
                 && !follower.relies_on_leader()
-                && follower.may_hold(&cell.view().settings),
+                && follower.may_hold(monotonic_ms),
             quiet: self.quiet(),
         }
     }

@@ -7,7 +7,7 @@ use andante_campaign::{
     controller::{AWAITS_LATE_PLAYS, schedule::Moment},
     explain::LostReason,
     goal::GoalKind,
-    guardrails::Capped,
+    guardrails::{Capped, History},
     merge::chance,
     score::{Intent, bounded, scattered},
 };
@@ -16,13 +16,15 @@ use super::{BidContext, Cell, CellSettings, HolderState, OptInAccess, View, bid:
 
 /// The parts of a score request that are the same for all its candidates.
 #[derive(Debug, Clone, Copy)]
-pub struct ScoreQuery {
+pub struct ScoreQuery<'a> {
     /// The node's time in UTC milliseconds.
     pub now_ms: u64,
     /// The node's monotonic time.
     pub monotonic_ms: u64,
     /// Hash of the listener.
     pub listener: u64,
+    /// The listener's recent promotions, if the frequency caps are counted in them.
+    pub history: Option<&'a History>,
     /// Hash of the surface.
     pub surface: u64,
     /// The two letters of the market.
@@ -39,7 +41,7 @@ pub struct ScoreQuery {
     pub seed: u64,
 }
 
-impl ScoreQuery {
+impl ScoreQuery<'_> {
     /// The value of a candidate to a campaign: its relevance on the scale of its source, with a little random scatter.
     #[inline]
     pub fn value(&self, campaign: u64, track: u64, relevance: f64) -> f64 {
@@ -137,7 +139,10 @@ pub(super) struct Admitted {
 }
 
 /// Why a campaign does not promote a candidate: the loss that its cell counts, and the decision that callers see.
-pub(super) type Refusal = (Option<LostReason>, DecisionReason);
+pub(crate) type Refusal = (Option<LostReason>, DecisionReason);
+
+/// The refusal for a listener who has reached the campaign's frequency cap.
+pub(crate) const CAPPED: Refusal = (Some(LostReason::FrequencyCap), DecisionReason::FrequencyCap);
 
 impl View {
     /// The higher of the campaign's two relevance floors, on the scale of this request.
@@ -226,6 +231,9 @@ impl Cell {
         is_dry_run: bool,
     ) -> Result<(), DecisionReason> {
         self.check_targeting(query, track, &view.settings)?;
+        if query.history.is_some() && view.settings.frequency.is_set() && query.intent != Intent::Preview {
+            self.shard.note_history(query.monotonic_ms);
+        }
         let quarantined = self.state() == HolderState::Quarantined;
         // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
         if !(is_dry_run || (quarantined && self.shard.hosts_actors())) {
@@ -276,9 +284,10 @@ impl Cell {
         }
     }
 
-    /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens.
+    /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens. Returns how many
+    /// placements the cap has room for.
     #[inline]
-    pub(super) fn check_delivery(&self, query: &ScoreQuery, view: &View) -> Result<(), Refusal> {
+    pub(super) fn check_delivery(&self, query: &ScoreQuery, view: &View) -> Result<u32, Refusal> {
         let wins = self.traffic().wins();
         if !view.weights.throttle.allows(wins, query.now_ms) {
             if wins > 0 {
@@ -287,22 +296,20 @@ impl Cell {
             }
             return Err((None, self.why_paced(query)));
         }
-        if view.settings.frequency.cap > 0 {
-            self.frequency_cap().check(query).map_err(|capped| match capped {
-                Capped::Listener => (Some(LostReason::FrequencyCap), DecisionReason::FrequencyCap),
-                Capped::Full => (Some(LostReason::ListenerLimit), DecisionReason::ListenerLimit),
-            })?;
-        }
+        let cap_room = self.frequency_cap().room(query, view.settings.frequency).map_err(|capped| match capped {
+            Capped::Listener => CAPPED,
+            Capped::Full => (Some(LostReason::ListenerLimit), DecisionReason::ListenerLimit),
+        })?;
         let can_get_token = || {
             let is_follower = !self.shard.hosts_actors();
             if query.intent == Intent::Slots {
-                return is_follower && self.follower().expects_token(query);
+                return is_follower && self.follower().expects_token(query, &view.settings);
             }
             let at_leader = is_follower && self.follower().leader_has_tokens();
             !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query.moment()))
         };
         if self.tokens().can_issue(query.monotonic_ms) || can_get_token() {
-            return Ok(());
+            return Ok(cap_room);
         }
         // The leader may have tokens again since its latest answer.
         self.needs_answer(query);
@@ -351,9 +358,21 @@ impl Cell {
         let taken = self.try_take(query, &self.view.load().settings);
         match taken {
             Ok(_) | Err(TakeRefused::AtLeader) => self.traffic().won(),
+            Err(TakeRefused::FrequencyCap) => self.traffic().lost(LostReason::FrequencyCap),
             Err(_) => self.traffic().lost(LostReason::NoAllowance),
         }
         taken
+    }
+
+    /// Like [`Cell::take`], for a slot on another node. It issues nothing if the campaign is too far ahead of its plan.
+    pub fn take_for_peer(&self, query: &ScoreQuery) -> Option<Result<Taken, TakeRefused>> {
+        let taken = self.inbox().admits_take(query.now_ms).then(|| self.take(query))?;
+        // A node with an allowance for requests with a history does not report that other requests need the leader's tokens.
+        let has_cap = || self.view.load().settings.frequency.is_set();
+        if taken == Err(TakeRefused::NoAllowance) && has_cap() && self.can_get_allowance(query.moment()) {
+            self.wait_for_allowance();
+        }
+        Some(taken)
     }
 
     pub(super) fn try_take(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
@@ -363,9 +382,9 @@ impl Cell {
         if self.shard.hosts_actors() {
             return self.take_here(query, settings);
         }
-        match self.follower().may_hold(settings).then(|| self.take_here(query, settings)) {
+        match self.follower().can_count(query, settings).then(|| self.take_here(query, settings)) {
             Some(decided @ (Ok(_) | Err(TakeRefused::FrequencyCap))) => decided,
-            _ if self.follower().expects_token(query) => Err(TakeRefused::AtLeader),
+            _ if self.follower().expects_token(query, settings) => Err(TakeRefused::AtLeader),
             _ => Err(TakeRefused::NoAllowance),
         }
     }
@@ -383,7 +402,7 @@ impl Cell {
             return Err(TakeRefused::NoAllowance);
         }
         let sequence = if settings.frequency.is_set() {
-            self.frequency_cap().take(query, block)?
+            self.frequency_cap().take(query, settings.frequency, block)?
         } else {
             block.take(query.now_ms)
         };

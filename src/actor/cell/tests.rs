@@ -1,5 +1,7 @@
 mod exchange;
 
+use andante_campaign::guardrails::History;
+
 use super::*;
 use andante_api::v1::{ClaimStatus, DecisionReason};
 use andante_campaign::{
@@ -71,7 +73,7 @@ fn served(frequency_cap: u32) -> Cell {
     cell
 }
 
-fn query(monotonic_ms: u64) -> ScoreQuery {
+fn query(monotonic_ms: u64) -> ScoreQuery<'static> {
     ScoreQuery {
         now_ms: 50,
         monotonic_ms,
@@ -80,6 +82,7 @@ fn query(monotonic_ms: u64) -> ScoreQuery {
         market: *b"DE",
         intent: Intent::Slots,
         typical_relevance: 1.0,
+        history: None,
         skip_margin: 0.3,
         opt_ins: OptInAccess::NoSlate,
         seed: 0,
@@ -199,14 +202,29 @@ fn a_capped_listener_costs_no_token() {
 }
 
 #[test]
-fn a_token_that_is_released_or_never_reported_gives_its_count_back() {
+fn a_request_with_a_history_is_counted_there_alone_and_leaves_nothing_behind() {
     let cell = served(1);
-    let first = cell.take(&query(0)).expect("the first");
-    cell.frequency_cap().reported((first.number, first.sequence), None);
-    assert!(cell.take(&query(0)).is_ok(), "the first was released");
-    assert_eq!(cell.take(&query(0)), Err(TakeRefused::FrequencyCap));
-    cell.frequency_cap().allowance_closed(1);
-    assert!(cell.take(&query(0)).is_ok(), "the second was never reported");
+    let [empty, full] = [History::default(), History::from_iter([(cell.key, 0)])];
+    let take = |history| cell.take(&ScoreQuery { history: Some(history), ..query(0) }).map(drop);
+    assert_eq!((take(&full), take(&empty)), (Err(TakeRefused::FrequencyCap), Ok(())));
+    assert!(cell.shard.cap_memory().bytes() == 0 && !cell.shard.has_issued());
+    assert!(cell.take(&query(0)).is_ok() && take(&empty).is_ok(), "the two kinds do not see each other");
+}
+
+#[test]
+fn at_the_limit_of_its_memory_a_node_promotes_only_with_a_history_until_it_has_forgotten_enough() {
+    let cell = served(1);
+    let shard = cell.shard.clone();
+    shard.cap_memory().set_usable(Some(3));
+    assert!(cell.take(&query(0)).is_ok());
+    let other = ScoreQuery { listener: 8, ..query(0) };
+    assert_eq!(cell.bid(&other, track_key("track"), 1.0), Err(DecisionReason::ListenerLimit));
+    assert_eq!(cell.take(&other), Err(TakeRefused::FrequencyCap));
+    assert!(cell.take(&ScoreQuery { history: Some(&History::default()), ..other }).is_ok());
+    cell.frequency_cap().forget_lapsed(query(0).now_ms + 60_000);
+    assert!(cell.take(&other).is_ok() && shard.cap_memory().is_full());
+    drop(cell);
+    assert_eq!(shard.cap_memory().bytes(), 0);
 }
 
 #[test]

@@ -96,12 +96,18 @@ impl Traffic {
 
     /// Counts an offer that is sent to a caller.
     pub fn offered(&self) {
-        self.offered.fetch_add(1, Ordering::Relaxed);
+        self.offered_in_slate();
         self.won();
     }
 
-    /// Counts an offer or a slot for the throttle.
-    pub(super) fn won(&self) {
+    /// Counts a winner of a finished slate as an offer, once it is known that the frequency cap allows it. The throttle has
+    /// counted it before.
+    pub fn offered_in_slate(&self) {
+        self.offered.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a winner for the throttle.
+    pub fn won(&self) {
         self.wins.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::Shard;
+use crate::cell::FrequencyCap;
 use andante_campaign::{
     book::{Book, CampaignState, Effect},
     proto,
@@ -61,8 +62,7 @@ impl Machine for BookMachine {
                 let mut book = shard.book.write();
                 let before_ms = book.shard_time_ms();
                 let reply = book.apply(&command);
-                // Outcomes are handled before closings, so that the frequency cap counts a played token without a gap.
-                book.last_effects().reported.iter().for_each(|reported| shard.reported(&book, reported));
+                FrequencyCap::follow_command(&book, |key| shard.cell(key));
                 if !book.last_effects().played.is_empty() {
                     let mut usual_skips = shard.local.usual_skips();
                     book.last_effects().played.iter().for_each(|played| usual_skips.observe(played));
@@ -89,19 +89,10 @@ impl Machine for BookMachine {
                             }
                             shard.time_set.store(true, Ordering::Release);
                         }
-                        Effect::Closed { key, number, .. } => {
-                            if let Some(cell) = shard.cell(*key) {
-                                cell.frequency_cap().allowance_closed(*number);
-                            }
-                            shard.ledger_changed(&book, *key);
-                        }
-                        Effect::ListenersForgotten { key, .. } => {
-                            if let (Some(cell), Some(campaign)) = (shard.cell(*key), book.campaign(*key)) {
-                                cell.frequency_cap().follow_book(campaign);
-                            }
-                        }
+                        Effect::ListenersForgotten { .. } => {}
                         Effect::Granted { key, .. }
                         | Effect::Shrunk { key, .. }
+                        | Effect::Closed { key, .. }
                         | Effect::CutReserveChanged { key, .. } => shard.ledger_changed(&book, *key),
                     }
                 }

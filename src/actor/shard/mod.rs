@@ -41,7 +41,7 @@ use crate::{
     weeks::MarketWeeks,
 };
 use andante_campaign::{
-    book::{Book, CampaignState, Reported},
+    book::{Book, CampaignState},
     controller::restore_pacer,
     key_hash::KeyState,
     pacing::Pacer,
@@ -400,16 +400,6 @@ impl Shard {
         {
             // Nodes without a replica learn from the catalog that the budget is exhausted.
             self.observer.published(cell);
-        }
-    }
-
-    /// Tells a cell's frequency cap that a token has its first outcome.
-    fn reported(&self, book: &Book, reported: &Reported) {
-        if let Some(cell) = self.cell(reported.key)
-            && let Some(campaign) = book.campaign(reported.key)
-        {
-            let heard = reported.heard.map(|page| (&campaign.heard, page));
-            cell.frequency_cap().reported((reported.number, reported.sequence), heard);
         }
     }
 

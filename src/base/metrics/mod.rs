@@ -264,6 +264,10 @@ metrics! {
         "Memory that the process occupies. It is 0 on other systems than Linux";
     pub memory_limit: Gauge = "memory_limit", "bytes",
         "The memory limit of the node's container or service. It is 0 without one";
+    pub cap_memory: Gauge = "frequency_cap_memory", "bytes",
+        "Estimated memory of the placements that the node counts for frequency caps";
+    pub cap_memory_limit: Gauge = "frequency_cap_memory_limit", "bytes",
+        "From this much of that memory on, capped campaigns promote only in requests with a history";
     pub dropped_log_lines: Counter = "dropped_log", "lines",
         "Log lines that were dropped because nobody read the node's standard error";
     pub backup_age: Gauge = "backup_age", "seconds",

@@ -148,7 +148,11 @@ impl Book {
         rules: &Rules<'_>,
         amounts: &mut Vec<u64>,
     ) -> OutcomeStatus {
-        let mut token = match self.find(outcome) {
+        let found = self.find(outcome);
+        if fact == Fact::NotUsed && find::is_silent_after_closing(&found) {
+            self.release_for_cap(outcome);
+        }
+        let mut token = match found {
             Ok(token) => token,
             Err(missing) => return decide::without_token(missing, fact),
         };

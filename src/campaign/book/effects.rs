@@ -133,6 +133,8 @@ pub struct Reported {
     pub number: u32,
     /// The token's sequence number within it.
     pub sequence: u32,
+    /// The hash of its listener.
+    pub listener: u64,
     /// The page of [`CampaignState::heard`](super::CampaignState::heard) in which the play now counts. `None` means
     /// that the token was released.
     pub heard: Option<u16>,

@@ -32,8 +32,22 @@ impl Book {
     pub(super) fn count_for_cap(&mut self, at: u32, outcome: &Outcome, heard_ms: Option<u64>, recording: Recording) {
         let play = heard_ms.map(|heard_ms| Play { listener: outcome.listener, heard_ms });
         let heard = play.map(|play| self.record_play(at, play, recording));
-        let Outcome { campaign: key, incarnation, number, sequence, .. } = *outcome;
-        self.effects.reported.push(Reported { key, incarnation, number, sequence, heard });
+        self.report_to_cap(outcome, heard);
+    }
+
+    /// Tells the cells that a token was not used, after its allowance has closed. They may still count it, even if the book
+    /// has forgotten it.
+    #[cold]
+    pub(super) fn release_for_cap(&mut self, outcome: &Outcome) {
+        let at = self.position(outcome.campaign, outcome.incarnation);
+        if !outcome.has_history && at.is_some_and(|at| FrequencyLimit::from(&*self.state(at).spec).is_set()) {
+            self.report_to_cap(outcome, None);
+        }
+    }
+
+    fn report_to_cap(&mut self, outcome: &Outcome, heard: Option<u16>) {
+        let Outcome { campaign: key, incarnation, number, sequence, listener, .. } = *outcome;
+        self.effects.reported.push(Reported { key, incarnation, number, sequence, listener, heard });
     }
 
     /// Records a play and returns the page of its listener.

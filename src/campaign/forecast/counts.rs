@@ -328,7 +328,7 @@ impl Counts {
                 market: market.into(),
                 typical_relevance,
                 cutoff: value(cutoff),
-                length: organic.length() as u32,
+                length: organic.unpinned_length() as u32,
                 room: request.room as u32,
                 organic: tracks.len() as u32,
                 tracks,

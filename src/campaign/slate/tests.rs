@@ -64,7 +64,7 @@ fn the_cutoff_and_the_depth_decide_what_is_organic() {
     for (length, cutoff, organic_depth, organic, lowest) in
         [(2, 0.0, 0, 2, 0.9), (2, 0.7, 0, 4, 0.7), (2, 0.0, 5, 5, 0.9), (9, 0.0, 0, 6, 0.5), (3, 0.95, 0, 1, 0.95)]
     {
-        let found = Organic::new(SlateRule { length, cutoff, organic_depth }, &RELEVANCES);
+        let found = Organic::new(SlateRule { length, cutoff, organic_depth, is_own: false }, &RELEVANCES);
         let count = (0..).zip(RELEVANCES).filter(|(position, relevance)| found.contains(*position, *relevance)).count();
         assert_eq!((count, found.cutoff()), (organic, lowest), "{length} {cutoff} {organic_depth}");
     }
@@ -72,7 +72,7 @@ fn the_cutoff_and_the_depth_decide_what_is_organic() {
 
 #[test]
 fn a_caller_may_send_its_cutoff_without_the_tracks_of_its_slate() {
-    let organic = Organic::new(SlateRule { length: 2, cutoff: 1.2, organic_depth: 0 }, &RELEVANCES);
+    let organic = Organic::new(SlateRule { length: 2, cutoff: 1.2, organic_depth: 0, is_own: false }, &RELEVANCES);
     let contest = organic.contest(&RELEVANCES, &[bid(0, 0.5), bid(1, 0.5), bid(2, 0.6)], 9, |_| true);
     assert_eq!(contest.winners, [bid(0, 0.5), bid(1, 0.5)]);
     assert!((contest.cost(&RELEVANCES, &contest.winners) - 0.5 / 2.4).abs() < 1e-9);

@@ -23,6 +23,7 @@ const ORIGIN: Origin = Origin {
     own_hold: false,
     measured: false,
     method: Method::from_bits(0),
+    has_history: false,
 };
 
 const FIELDS_V2: TokenFields = TokenFields { sequence: 0x3132, details: TokenDetails::V2(ORIGIN), ..FIELDS };
@@ -122,7 +123,7 @@ proptest! {
         (surface, market, arm, track, issued_s, [hold_out, own_hold, measured]) in any::<(u16, [u8; 2], u16, u64, u32, [bool; 3])>(),
         method in (0..32_u64).prop_map(Method::from_bits),
     ) {
-        let origin = Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method };
+        let origin = Origin { surface, market, arm, track, issued_s, hold_out, own_hold, measured, method, has_history: false };
         for version in [TokenDetails::V2, TokenDetails::V3] {
             let details = version(origin);
             let fields = TokenFields { campaign, incarnation, number, sequence: sequence.into(), listener, details };
@@ -130,6 +131,16 @@ proptest! {
             prop_assert_eq!(keys().open(&keys().mint(&fields)), Ok(TokenFields { details, ..fields }));
         }
     }
+}
+
+#[test]
+fn a_token_for_a_history_keeps_its_version_and_its_placement_id_and_cannot_lose_its_mark() {
+    let marked = TokenFields { details: TokenDetails::V3(Origin { has_history: true, ..ORIGIN }), ..FIELDS_V3 };
+    let [mut token, plain] = [marked, FIELDS_V3].map(|fields| keys().mint(&fields));
+    assert_eq!(keys().open(&token), Ok(marked));
+    assert_eq!((&token[..2], &token[3..54]), (&plain[..2], &plain[3..54]));
+    token[2] = plain[2];
+    assert_eq!(keys().open(&token), Err(TokenError::Mac));
 }
 
 /// The values were computed by another implementation of XXH3.

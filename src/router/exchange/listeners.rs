@@ -1,5 +1,6 @@
 //! Tells the nodes with a replica of a shard which tokens the others have issued, so that frequency caps hold across
-//! nodes. A node without a replica issues no such tokens, so it gets none.
+//! nodes. A node without a replica issues no such tokens, so it gets none. The tokens of requests with a history are not
+//! counted by any node.
 //!
 //! With its next call, a node tells the shard's leader which tokens it issued to which listeners. The leader passes
 //! them on to the other replicas when they call. A token therefore counts on all of them after about a second. Until then,

@@ -134,11 +134,16 @@ impl Exchange {
     /// Answers another node's call, for the shards that this node leads.
     pub fn answer(&self, request: v1::ExchangeRequest) -> v1::ExchangeResponse {
         let node = Holder { node_id: request.node_id, boot_id: request.boot_id, cell_epoch: 0 };
+        let monotonic_ms = self.topology.clock.monotonic_ms();
         let mut leads = Vec::new();
         let mut quarantined = Vec::new();
         for shard in self.topology.shards.iter().filter(|shard| shard.role() == Role::Leading) {
             let Some((applied_index, _)) = self.topology.position(shard.id) else { continue };
-            leads.push(v1::LedShard { shard: shard.id.0, applied_index, is_cap_memory_full: false });
+            if request.is_cap_memory_full && !request.uncounted_shards.contains(&shard.id.0) {
+                shard.local.note_cap_memory_full(monotonic_ms);
+            }
+            let is_cap_memory_full = shard.local.is_cap_memory_full(monotonic_ms);
+            leads.push(v1::LedShard { shard: shard.id.0, applied_index, is_cap_memory_full });
             quarantined.extend(shard.local.quarantined());
         }
         let cells = request.cells.into_iter().map(|report| answer::answer(&self.topology, node, report)).collect();
@@ -244,15 +249,9 @@ impl Exchange {
         let uncounted = self.uncounted(&shards);
         let handed_out = issued.clone();
         let uncounted_shards = uncounted.clone();
-        let request = v1::ExchangeRequest {
-            node_id,
-            boot_id,
-            cells,
-            handed_out,
-            position,
-            uncounted_shards,
-            is_cap_memory_full: false,
-        };
+        let is_cap_memory_full = self.topology.cap_memory().is_full();
+        let request =
+            v1::ExchangeRequest { node_id, boot_id, cells, handed_out, position, uncounted_shards, is_cap_memory_full };
         self.topology.metrics.reports_sent.inc_by(sent.len() as u64);
         let called_ms = self.topology.clock.monotonic_ms();
         let Ok(answer) = self.topology.links.exchange(leader, request, Instant::now() + TIMEOUT).await else {
@@ -265,8 +264,11 @@ impl Exchange {
         // If a replica has arrived during the call, the next call reads the same positions again, with its tokens.
         let read_until = if self.uncounted(&shards) == uncounted { answer.position } else { position };
         self.learn_listeners(leader, answer.handed_out, position..read_until);
-        for v1::LedShard { shard, applied_index, .. } in answer.leads {
+        for v1::LedShard { shard, applied_index, is_cap_memory_full } in answer.leads {
             if let Some(shard) = shards.iter().copied().find(|asked| asked.0 == shard) {
+                if is_cap_memory_full {
+                    self.topology.local(shard).note_cap_memory_full(called_ms);
+                }
                 self.topology.local(shard).leader_answered(called_ms, applied_index);
                 self.follow_log(shard);
             }

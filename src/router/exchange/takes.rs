@@ -1,5 +1,5 @@
-//! Asks a leader for tokens. A serve-only node does so for every placement with a frequency cap, and the call costs far more
-//! than its tokens. Requests that are ready at the same moment therefore share one call. None waits for a timer.
+//! Asks a leader for tokens. Without a history, a node without the replica does so for every placement with a frequency
+//! cap. The call costs far more than its tokens. Requests that are ready at the same moment therefore share one call. None waits for a timer.
 
 use std::{
     collections::BTreeMap,
@@ -28,6 +28,8 @@ use crate::{
 pub(crate) const SHARED_REQUESTS_MAX: usize = 32;
 /// The most tokens of a request that shares a call. A larger request is sent alone, which bounds the size of a shared call.
 const TOKENS_MAX: usize = 16;
+/// The same for the entries of its history.
+const PROMOTIONS_MAX: usize = 256;
 
 /// The requests of a call with their deadlines. The list is empty once the call has begun.
 type Waiting = Arc<Mutex<Vec<(TakeRequest, Instant)>>>;
@@ -54,7 +56,8 @@ impl SharedCalls {
         request: TakeRequest,
         deadline: Instant,
     ) -> Result<TakeResponse, CallError> {
-        let is_large = request.quotes.len().max(request.campaigns.len()) > TOKENS_MAX;
+        let is_large = request.quotes.len().max(request.campaigns.len()) > TOKENS_MAX
+            || request.history.as_ref().is_some_and(|history| history.campaigns.len() > PROMOTIONS_MAX);
         // A call can belong to only one trace.
         if is_large || is_traced() || level < feature::SHARED_TAKES || mutant!(RpcWithoutDeadline) {
             return Box::pin(topology.links.take(node, request, deadline)).await;

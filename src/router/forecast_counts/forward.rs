@@ -34,7 +34,7 @@ impl Unsent {
     }
 
     pub(super) fn add(&mut self, request: &Request, weight: f32, requests: u64) {
-        let SlateRule { length, cutoff, organic_depth } = request.organic.rule();
+        let SlateRule { length, cutoff, organic_depth, is_own } = request.organic.rule();
         self.candidates += 1 + request.tracks.len() + request.skipped.len();
         self.samples.push(SampledRequest {
             weight,
@@ -53,7 +53,8 @@ impl Unsent {
             organic_depth: organic_depth as u32,
             skipped: request.skipped.to_vec(),
             room: request.room as u32,
-            ..SampledRequest::default()
+            own_slate: is_own,
+            pinned: request.organic.pinned().to_vec(),
         });
     }
 }
@@ -69,8 +70,8 @@ impl Counters {
         for sample in samples.iter().filter(is_whole) {
             let length = sample.slate_length as usize;
             let organic_depth = sample.organic_depth as usize;
-            let organic =
-                Organic::new(SlateRule { length, cutoff: sample.slate_cutoff, organic_depth }, &sample.relevances);
+            let rule = SlateRule { length, cutoff: sample.slate_cutoff, organic_depth, is_own: sample.own_slate };
+            let organic = Organic::with_pins(rule, &sample.relevances, sample.pinned.clone());
             let request = Request {
                 now_ms: self.clock.now_ms(),
                 seed: sample.seed,

@@ -123,6 +123,17 @@ impl Router {
         }
         results
     }
+
+    /// Frees the money of a token that no caller has got, in the background.
+    pub(crate) fn release(&self, token: &[u8]) {
+        let Ok(fields) = self.keys.load().open(token) else { return };
+        // The claim of a hold-out has freed its money already.
+        if !fields.is_hold_out() {
+            let outcome = proto::Outcome { kind: Kind::NotUsed.into(), ..outcome_of(&fields, seal_of(token)) };
+            self.collector
+                .post(self.topology.host.shard_of(fields.campaign), feature::outcome(self.feature_level(), outcome));
+        }
+    }
 }
 
 /// The fields of an outcome that come from its token, or from its placement id.
@@ -147,6 +158,7 @@ pub(super) fn outcome_of(token: &TokenFields, seal: u64) -> proto::Outcome {
         issued_s: origin.issued_s,
         on_time_only: origin.own_hold,
         measured: origin.measured,
+        has_history: origin.has_history,
         measures_late: origin.method.measures_late(),
         hold_out_ppm: origin.method.hold_out_ppm(),
         seal,

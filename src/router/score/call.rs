@@ -7,9 +7,11 @@
 use std::ops::Range;
 
 use andante_actor::cell::track_key;
-use andante_api::v1;
+use andante_api::{hold_out, v1};
 use bytes::Bytes;
 use prost::{DecodeError, Message, decode_length_delimiter};
+
+use crate::tokens::ClaimOptions;
 
 /// The first byte of a field on the wire, which holds its number and its wire type.
 const fn key(number: u8, wire_type: u8) -> u8 {
@@ -46,14 +48,12 @@ pub struct ScoreCall {
     pub relevances: Vec<f64>,
     /// The number of entries in `candidates`.
     pub messages: usize,
-    /// Whether the node claims the offers itself, so that their quotes do not leave it.
-    pub(super) builds_slate: bool,
 }
 
 /// A request for a finished slate. It is not validated yet.
 #[derive(Debug)]
 pub struct SlateCall {
-    /// The request for its offers.
+    /// The fields that it shares with a score request.
     pub score: ScoreCall,
     /// The share of listeners who are held out.
     pub hold_out_share: f64,
@@ -61,6 +61,10 @@ pub struct SlateCall {
     pub hold_out_salt: String,
     /// Whether the listener is held out, if the caller decides that itself.
     pub hold_out: Option<bool>,
+    /// Whether the first candidates are the caller's slate.
+    pub own_slate: bool,
+    /// The tracks of that slate that must stay.
+    pub pinned_track_ids: Vec<String>,
 }
 
 impl SlateCall {
@@ -80,8 +84,29 @@ impl SlateCall {
             hold_out_share: request.hold_out_share,
             hold_out_salt: std::mem::take(&mut request.hold_out_salt),
             hold_out: request.hold_out,
-            score: ScoreCall { builds_slate: true, ..score(request.into_score_request()) },
+            own_slate: request.own_slate,
+            pinned_track_ids: std::mem::take(&mut request.pinned_track_ids),
+            score: score(request.into_score_request()),
         }
+    }
+
+    /// How the winners are claimed.
+    pub(super) fn claim_options(&self) -> ClaimOptions {
+        let Self { hold_out_share, ref hold_out_salt, .. } = *self;
+        let is_selected = || hold_out::contains(hold_out_share, hold_out_salt, &self.score.fields.listener_id);
+        let hold_out = self.hold_out.unwrap_or_else(is_selected);
+        ClaimOptions {
+            hold_out,
+            measures_lift: hold_out || hold_out_share > 0.0,
+            hold_out_share,
+            ..ClaimOptions::default()
+        }
+    }
+
+    /// The position of each pinned track, or `None` if it is not in the caller's slate.
+    pub fn pinned_positions(&self) -> impl Iterator<Item = Option<usize>> {
+        let slate = || self.score.tracks.iter().take(self.score.fields.slate_length as usize);
+        self.pinned_track_ids.iter().map(track_key).map(move |pinned| slate().position(|track| *track == pinned))
     }
 }
 

@@ -17,6 +17,8 @@ pub(super) struct Candidates<'a> {
     pub(super) relevances: Vec<f64>,
     /// The position of each repeat with the position of its track's first mention, sorted.
     repeats: Vec<(usize, usize)>,
+    /// The positions of the tracks whose relevances are above the range, the highest first.
+    pub(super) above_range: Vec<u32>,
 }
 
 impl<'a> Candidates<'a> {
@@ -29,7 +31,35 @@ impl<'a> Candidates<'a> {
             // `max` ignores NaN.
             relevances[first] = relevances[first].max(std::mem::replace(&mut relevances[repeat], f64::NAN));
         }
-        Self { call, tracks, relevances, repeats }
+        let mut candidates = Self { call, tracks, relevances, repeats, above_range: Vec::new() };
+        if call.relevances.iter().any(|relevance| *relevance > RELEVANCE_MAX) {
+            let above = candidates.by_given_relevance(|_, given| given > RELEVANCE_MAX);
+            candidates.above_range = above.into_iter().map(|(position, _)| position).collect();
+            candidates.above_range.iter().for_each(|position| candidates.relevances[*position as usize] = f64::NAN);
+        }
+        candidates
+    }
+
+    /// The position and the highest given relevance of each track that `is_wanted`, the highest first and NaN last.
+    fn by_given_relevance(&self, is_wanted: impl Fn(usize, f64) -> bool) -> Vec<(u32, f64)> {
+        let firsts = (0..self.len()).filter(|position| !self.is_repeat(*position));
+        let given = firsts.map(|position| (position, self.given_relevance(position)));
+        let wanted = given.filter(|(position, relevance)| is_wanted(*position, *relevance));
+        let mut tracks: Vec<(u32, f64)> = wanted.map(|(position, relevance)| (position as u32, relevance)).collect();
+        tracks.sort_by(|(_, one), (_, other)| {
+            other.partial_cmp(one).unwrap_or_else(|| one.is_nan().cmp(&other.is_nan()))
+        });
+        tracks
+    }
+
+    fn is_repeat(&self, position: usize) -> bool {
+        self.repeats.binary_search_by_key(&position, |repeat| repeat.0).is_ok()
+    }
+
+    /// The highest relevance that the caller gave to the track at this position, even if it is out of range.
+    pub(super) fn given_relevance(&self, position: usize) -> f64 {
+        let repeats = self.repeats.iter().filter(|(_, first)| *first == position);
+        repeats.map(|(repeat, _)| self.call.relevances[*repeat]).fold(self.call.relevances[position], f64::max)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -45,14 +75,11 @@ impl<'a> Candidates<'a> {
         self.call.is_packed()
     }
 
-    pub(super) fn builds_slate(&self) -> bool {
-        self.call.builds_slate
-    }
-
-    /// The positions of the tracks that have no valid relevance, without repeats.
-    pub(super) fn invalid(&self) -> impl Iterator<Item = usize> {
-        let is_repeat = |position: &usize| self.repeats.binary_search_by_key(position, |repeat| repeat.0).is_ok();
-        (0..self.len()).filter(move |at| self.relevances[*at].is_nan() && !is_repeat(at))
+    /// The positions of the tracks whose relevances are negative or NaN, the highest first. They fill a sorted slate that
+    /// would otherwise be too short. A ranker that sends negative logits by mistake thus still gets its own order.
+    pub(super) fn below_range(&self) -> impl Iterator<Item = u32> {
+        let below = self.by_given_relevance(|_, given| given.is_nan() || given < 0.0);
+        below.into_iter().map(|(position, _)| position)
     }
 
     /// The relevances as the caller gave them.
@@ -115,7 +142,7 @@ mod tests {
 
     #[test]
     fn the_first_mention_of_a_track_gets_its_highest_valid_relevance() {
-        for request in both_forms(&[("a", -1.0), ("b", 0.1), ("a", 0.9), ("a", 1e9), ("a", 0.2), ("c", 0.0)]) {
+        for request in both_forms(&[("a", -1.0), ("b", 0.1), ("a", 0.9), ("a", f64::NAN), ("a", 0.2), ("c", 0.0)]) {
             let candidates = Candidates::of(&request);
             assert_eq!(usable(&candidates), [Some(0.9), Some(0.1), None, None, None, Some(0.0)]);
             assert_eq!((candidates.repeats(), candidates.distinct()), (&[(2, 0), (3, 0), (4, 0)][..], 3));
@@ -128,6 +155,15 @@ mod tests {
         let values = [("a", -0.003), ("b", f64::INFINITY), ("c", f64::NAN), ("d", 1_000_000.5), ("e", RELEVANCE_MAX)];
         for request in both_forms(&values) {
             assert_eq!(usable(&Candidates::of(&request)), [None, None, None, None, Some(RELEVANCE_MAX)]);
+        }
+    }
+
+    #[test]
+    fn tracks_above_the_range_keep_their_order_even_if_they_also_have_a_valid_relevance() {
+        for request in both_forms(&[("a", 0.5), ("b", 2e6), ("c", -2.0), ("a", 1e9), ("d", f64::NAN), ("e", -1.0)]) {
+            let candidates = Candidates::of(&request);
+            assert_eq!((&candidates.above_range[..], usable(&candidates)[0]), (&[0, 1][..], None));
+            assert_eq!(Vec::from_iter(candidates.below_range()), [5, 2, 4]);
         }
     }
 

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use andante_actor::cell::{BidContext, Cell, Standing};
+use andante_actor::{
+    auction::Loser,
+    cell::{BidContext, Cell, Standing},
+};
 use andante_api::v1::{self, DecisionReason};
 use andante_campaign::{goal::GoalKind, merge::Bid, score::Intent};
 
@@ -29,8 +32,13 @@ pub(super) struct Decided<'a> {
 }
 
 /// The decisions of all campaigns that contain a candidate, in the order of the candidates.
-pub(super) fn decided<'a, L: AsRef<[Entry]>>(scoring: &'a Scoring<L>, placing: &Placing) -> Vec<Decided<'a>> {
-    let known = known_decisions(scoring, placing);
+pub(super) fn decided<'a, L: AsRef<[Entry]>>(
+    scoring: &'a Scoring<L>,
+    placing: &Placing,
+    winners: &[Bid],
+    losers: &[Loser],
+) -> Vec<Decided<'a>> {
+    let known = known_decisions(scoring, placing, winners, losers);
     let mut decisions = Vec::new();
     let mut blocks = scoring.blocked.iter().peekable();
     for position in 0..scoring.candidates.len() {
@@ -113,17 +121,19 @@ impl Decided<'_> {
 }
 
 /// The reason and the score by candidate and campaign. Later entries replace earlier ones.
-fn known_decisions<L>(scoring: &Scoring<L>, placing: &Placing) -> BTreeMap<(u32, u64), (DecisionReason, f64)> {
+fn known_decisions<L>(
+    scoring: &Scoring<L>,
+    placing: &Placing,
+    winners: &[Bid],
+    losers: &[Loser],
+) -> BTreeMap<(u32, u64), (DecisionReason, f64)> {
     let intent = scoring.query.intent;
-    let with_score = |offer: &Bid, reason| ((offer.candidate, offer.campaign), (reason, offer.score));
-    let winners: Vec<&Bid> = match intent {
-        Intent::Slots => placing.placed.iter().map(|(offer, _)| offer).collect(),
-        Intent::Preview | Intent::Offers => placing.shown.iter().collect(),
-    };
+    let with_score = |bid: &Bid, reason| ((bid.candidate, bid.campaign), (reason, bid.score));
     let mut known = BTreeMap::new();
     known.extend(scoring.refusals.iter().map(|&(candidate, campaign, reason)| ((candidate, campaign), (reason, 0.0))));
-    let losers = placing.awarded.iter().flat_map(|awarded| &awarded.losers);
-    known.extend(losers.map(|&(candidate, campaign, reason, score)| ((candidate, campaign), (reason, score))));
+    known.extend(
+        losers.iter().map(|&Loser { candidate, campaign, reason, score }| ((candidate, campaign), (reason, score))),
+    );
     known.extend(placing.bids.iter().map(|bid| match intent {
         Intent::Preview => with_score(bid, DecisionReason::Outbid),
         // A bid that neither wins nor loses got no token.
@@ -133,7 +143,7 @@ fn known_decisions<L>(scoring: &Scoring<L>, placing: &Placing) -> BTreeMap<(u32,
         let is_outbid = placing.selection.is_taken(loser);
         with_score(loser, if is_outbid { DecisionReason::Outbid } else { DecisionReason::NoSlot })
     }));
-    known.extend(winners.into_iter().map(|winner| with_score(winner, DecisionReason::Promoted)));
+    known.extend(winners.iter().map(|winner| with_score(winner, DecisionReason::Promoted)));
     known
 }
 
@@ -157,7 +167,9 @@ fn detail(reason: DecisionReason) -> &'static str {
             "candidates with higher scores filled the slots or the promoted share, or the campaign would displace its own track"
         }
         DecisionReason::HeldBack => "the track is held back, because listeners skip it far more often than is usual",
-        DecisionReason::ListenerLimit => "the campaign's frequency cap cannot count another listener",
+        DecisionReason::ListenerLimit => {
+            "the campaign's frequency cap cannot count another listener. Send the listener's history"
+        }
         DecisionReason::TrackBlocked => "the track is blocked, or the owner is suspended",
         DecisionReason::DailyCap => "the campaign has reached its daily cap",
         DecisionReason::Organic => "the listener hears the track without promotion",

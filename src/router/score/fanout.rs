@@ -1,9 +1,9 @@
-//! The part of a score request that other nodes answer: tokens for winners whose campaigns have none here, one call per
-//! node, round by round, under the deadline.
+//! The part of a request that other nodes answer. It gets the tokens of winners whose campaigns have none here, with one
+//! call to each node in a round.
 //!
-//! Before that, nodes are asked for offers whose shards this node can't score: those of a cluster that still has nodes
-//! of feature level 2, and those without a known leader. No token is given back or taken twice: a token whose reply is
-//! lost stays on hold until it expires.
+//! Before that, nodes are asked for the bids of shards that this node cannot score. Those are the shards without a known
+//! leader, and all foreign shards while the cluster has nodes of feature level 2. No token is asked for twice. A token whose
+//! reply is lost stays on hold until it expires.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -12,23 +12,24 @@ use std::{
 };
 
 use andante_actor::cell::PricedScore;
-use andante_api::v1::MissingReason;
-use andante_campaign::{explain::LostReason, goal::GoalKind, key_hash::KeyState, merge::Bid, score::Intent};
+use andante_api::v1::{ClaimStatus, MissingReason};
+use andante_base::work::Counted;
+use andante_campaign::{explain::LostReason, guardrails::History, key_hash::KeyState, merge::Bid, score::Intent};
 use andante_cluster::{NodeId, ShardId};
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::{Duration, Instant};
 
 use super::{
     local::Found,
-    reply::Scored,
-    scoring::{Scoring, offer},
+    measure::Reply,
+    scoring::{Scoring, to_bid},
     winners::Placing,
 };
 use crate::{
     exchange::Carried,
     peer::{CallError, v1 as peer},
     router::Router,
-    tokens::Token,
+    tokens::{Token, history_for_peer},
     topology::{Entry, Route, ShardSet, TrackEntries},
 };
 
@@ -37,7 +38,7 @@ const RESERVE_PART: u32 = 8;
 const RESERVE_MIN: Duration = Duration::from_micros(200);
 const RESERVE_MAX: Duration = Duration::from_millis(5);
 /// The time left divided by this is reserved for taking tokens, if any are requested. Containers with a CPU limit, and
-/// machines that share their CPUs, may pause for a tenth of a second: of the default deadline, offers get more than
+/// machines that share their CPUs, may pause for a tenth of a second: of the default deadline, bids get more than
 /// that.
 const TAKES_PART: u32 = 4;
 
@@ -64,7 +65,7 @@ type NodeShards = BTreeMap<NodeId, ShardSet>;
 struct FanOut<'a> {
     router: &'a Router,
     scoring: Scoring<'a, TrackEntries>,
-    offers: Vec<Bid>,
+    bids: Vec<Bid>,
     /// Where each shard was scored; a shard without a route was scored on this node.
     routes: BTreeMap<ShardId, Route>,
     /// Shards that were requested twice.
@@ -72,37 +73,44 @@ struct FanOut<'a> {
 }
 
 impl Router {
-    /// Requests the rest from other nodes and makes the reply.
-    pub(super) async fn score_remotely<'a>(
+    /// Requests the rest from other nodes and makes the reply. A finished slate gives up its `permit` once it has all bids.
+    pub(super) async fn score_remotely<'a, R: Reply>(
         &'a self,
         scoring: Scoring<'a, TrackEntries>,
         found: Found,
+        permit: Option<Counted<'_>>,
         deadline: Instant,
-    ) -> Scored<'a> {
+    ) -> R {
         let has_slots = scoring.query.intent == Intent::Slots;
-        let (offers, routes, retried) = Default::default();
-        let mut fan_out = FanOut { router: self, scoring, offers, routes, retried };
+        let (bids, routes, retried) = Default::default();
+        let mut fan_out = FanOut { router: self, scoring, bids, routes, retried };
         let now = Instant::now();
         let left = deadline.saturating_duration_since(now);
         let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
         let mut placing = match found {
             Found::Winners(placing) => *placing,
-            Found::Offers(offers) => {
+            Found::Bids(bids) => {
                 let for_takes =
                     if has_slots { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
-                fan_out.offers = offers;
-                fan_out.collect_offers(until - for_takes).await;
-                Placing::new(&fan_out.scoring, std::mem::take(&mut fan_out.offers))
+                fan_out.bids = bids;
+                fan_out.collect_bids(until - for_takes).await;
+                Placing::new(&fan_out.scoring, std::mem::take(&mut fan_out.bids))
             }
         };
-        fan_out.place(&mut placing, until).await;
-        self.scored(fan_out.scoring, placing)
+        drop(permit);
+        if has_slots {
+            fan_out.fill_slots(&mut placing, until).await;
+        } else {
+            fan_out.claim_winners(&mut placing, deadline).await;
+        }
+        let FanOut { scoring, routes, .. } = fan_out;
+        self.finish(scoring, placing, |entry| route(&routes, entry) != Route::Local)
     }
 }
 
 impl<'a> FanOut<'a> {
     /// Calls every node once. Shards whose route was stale are requested once more.
-    async fn collect_offers(&mut self, until: Instant) {
+    async fn collect_bids(&mut self, until: Instant) {
         let mut next = NodeShards::new();
         let remote = *self.scoring.coverage.remote();
         for shard in remote.iter() {
@@ -154,6 +162,7 @@ impl<'a> FanOut<'a> {
                 cutoff: context.has_slate.then_some(context.cutoff),
                 slot_cutoff: context.cutoff,
                 has_choice: context.has_choice,
+                has_history: self.scoring.query.history.is_some(),
                 ceiling: context.ceiling.boost,
                 usual_price_micros: context.ceiling.usual_micros,
                 opt_in: self.scoring.query.opt_ins.terms().ok().map(|terms| peer::OptInTerms {
@@ -189,7 +198,7 @@ impl<'a> FanOut<'a> {
                         self.retry(shard, node, leader, MissingReason::NoLeader, next);
                     }
                 }
-                self.take_offers(node, &part, &response);
+                self.take_bids(node, &part, &response);
             }
             Err(error) => {
                 for shard in part.shards.iter() {
@@ -226,23 +235,28 @@ impl<'a> FanOut<'a> {
         self.request_shard(shard, route, next);
     }
 
-    /// Takes a node's offers, if they are valid: of shards requested there, of campaigns in the catalog.
-    fn take_offers(&mut self, node: NodeId, part: &NodePart, response: &peer::ScoreResponse) {
-        let offers = response.candidates.iter().zip(&response.campaigns).zip(&response.scores);
+    /// Takes a node's bids, if they are valid: of shards requested there, of campaigns in the catalog.
+    fn take_bids(&mut self, node: NodeId, part: &NodePart, response: &peer::ScoreResponse) {
+        let bids = response.candidates.iter().zip(&response.campaigns).zip(&response.scores);
         // Older nodes don't send them.
         let prices = response.prices_micros.iter().copied().chain(repeat(0));
-        for (((candidate, campaign), score), price_micros) in offers.zip(prices) {
+        for (((candidate, campaign), score), price_micros) in bids.zip(prices) {
             let Some(candidate) = part.candidates.get(*candidate as usize) else { continue };
             let entries = self.scoring.entries(*candidate as usize);
             let Ok(position) = entries.binary_search_by_key(campaign, Entry::key) else { continue };
-            let bid = PricedScore { score: *score, price_micros };
-            let offer = offer(&self.scoring.query, (*candidate, position as u32), *campaign, bid);
-            let route = self.routes.get(&entries[position].shard());
-            if score.is_finite() && *score > 0.0 && route == Some(&Route::Remote(node)) {
-                let is_opt_in = entries[position].cell.view().settings.goal == GoalKind::OptIn;
-                match self.scoring.auction.as_mut().filter(|_| is_opt_in) {
-                    Some(auction) => auction.opt_in_offers.push(offer),
-                    None => self.offers.push(offer),
+            let cell = entries[position].cell.clone();
+            let priced = PricedScore { score: *score, price_micros };
+            let query = &self.scoring.query;
+            let bid = to_bid(query, (*candidate, position as u32), *campaign, priced);
+            // The other node has not seen the history.
+            let room =
+                query.history.map(|history| history.room(*campaign, cell.view().settings.frequency, query.now_ms));
+            let cap_room = room.filter(|_| cell.view().settings.frequency.is_set()).unwrap_or(u32::MAX);
+            let is_asked = self.routes.get(&cell.shard.id) == Some(&Route::Remote(node));
+            if score.is_finite() && *score > 0.0 && is_asked && cap_room > 0 {
+                match &mut self.scoring.auction {
+                    Some(auction) => auction.add_remote(bid, &cell, cap_room),
+                    None => self.bids.push(bid),
                 }
             }
         }
@@ -250,50 +264,63 @@ impl<'a> FanOut<'a> {
 
     /// Scores a shard that moved to this node meanwhile.
     fn score_locally(&mut self, shard: ShardId) {
-        self.scoring.collect_bids(&mut self.offers, |_, other| other == shard);
+        self.scoring.collect_bids(&mut self.bids, |_, other| other == shard);
     }
 
-    /// Takes tokens for the best offers, one per candidate, each round in parallel. A refused take falls to the next
-    /// best offer. A node that did not reply is not called again.
-    async fn place(&mut self, placing: &mut Placing, until: Instant) {
+    /// Claims the winners of a finished slate, contest by contest.
+    async fn claim_winners(&mut self, placing: &mut Placing, deadline: Instant) {
+        loop {
+            self.take_here(placing);
+            if !placing.waits_for_leaders() {
+                return;
+            }
+            self.router.claim_at_leaders(&self.scoring, placing, deadline).await;
+        }
+    }
+
+    fn take_here(&mut self, placing: &mut Placing) {
+        let is_remote = |entry: &Entry| matches!(route(&self.routes, entry), Route::Remote(_));
+        self.router.take_here(&mut self.scoring, placing, is_remote);
+    }
+
+    /// Takes a token for each slot, each round in parallel. A refused take falls to the next best bid. A node that did
+    /// not reply is not called again.
+    async fn fill_slots(&mut self, placing: &mut Placing, until: Instant) {
         let mut unresponsive: BTreeSet<NodeId> = BTreeSet::new();
         loop {
-            let is_remote = |entry: &Entry| matches!(self.route(entry), Route::Remote(_));
-            placing.take_here(self.router, &self.scoring, is_remote);
+            self.take_here(placing);
             if !placing.waits_for_leaders() {
                 break;
             }
             let mut calls: BTreeMap<NodeId, Vec<Bid>> = BTreeMap::new();
-            for offer in std::mem::take(&mut placing.at_leaders) {
-                match self.issuer(&offer).filter(|node| !unresponsive.contains(node)) {
-                    Some(node) => calls.entry(node).or_default().push(offer),
-                    None => placing.selection.refuse(&offer),
+            for bid in std::mem::take(&mut placing.at_leaders) {
+                match self.issuer(&bid).filter(|node| !unresponsive.contains(node)) {
+                    Some(node) => calls.entry(node).or_default().push(bid),
+                    None => placing.refuse(bid, ClaimStatus::Unavailable),
                 }
             }
-            let calls = calls.into_iter().map(|(node, offers)| self.take_remotely(node, offers, until));
-            for (node, offers, result) in join_all(calls).await {
+            let history = placing.claim.history.as_ref();
+            let calls = calls.into_iter().map(|(node, bids)| self.take_remotely(node, bids, history, until));
+            let answers = join_all(calls).await;
+            for (node, bids, result) in answers {
                 match result {
-                    Ok(taken) => self.take_tokens(offers, taken, placing),
+                    Ok(taken) => self.take_tokens(bids, taken, placing),
                     Err(error) => {
                         unresponsive.insert(node);
-                        offers.iter().for_each(|offer| placing.selection.refuse(offer));
-                        // Shards that it has scored are missing: their offers can't be placed.
+                        bids.into_iter().for_each(|bid| placing.refuse(bid, ClaimStatus::Unavailable));
+                        // Shards that it has scored are missing: their bids can't be placed.
                         self.set_all_missing(node, missing(error));
                     }
                 }
             }
         }
-        placing.count_here(&self.scoring, |entry| self.route(entry) != Route::Local);
-        // With offers, the other node has counted each of its bids as an offer.
-        if self.scoring.query.intent == Intent::Slots {
-            self.report_losses(placing);
-        }
+        self.report_losses(placing);
     }
 
     /// The node to ask for the token of a winner for which this node has none.
-    fn issuer(&self, offer: &Bid) -> Option<NodeId> {
-        let entry = self.scoring.entry(offer)?;
-        match self.route(entry) {
+    fn issuer(&self, bid: &Bid) -> Option<NodeId> {
+        let entry = self.scoring.entry(bid);
+        match route(&self.routes, entry) {
             Route::Remote(node) => Some(node),
             Route::Local => self.router.topology.remote_leader(entry.shard()),
             Route::NoLeader => None,
@@ -303,7 +330,8 @@ impl<'a> FanOut<'a> {
     async fn take_remotely(
         &self,
         node: NodeId,
-        offers: Vec<Bid>,
+        bids: Vec<Bid>,
+        history: Option<&History>,
         until: Instant,
     ) -> (NodeId, Vec<Bid>, Result<peer::TakeResponse, CallError>) {
         let mut request = peer::TakeRequest {
@@ -311,13 +339,14 @@ impl<'a> FanOut<'a> {
             surface: self.scoring.query.surface,
             market: self.scoring.query.market.to_vec(),
             hold_ms: self.scoring.request.hold_ms,
-            campaigns: offers.iter().map(|offer| offer.campaign).collect(),
-            tracks: offers.iter().map(|offer| self.scoring.candidates.tracks[offer.candidate as usize]).collect(),
+            campaigns: bids.iter().map(|bid| bid.campaign).collect(),
+            tracks: bids.iter().map(|bid| self.scoring.candidates.tracks[bid.candidate as usize]).collect(),
             surface_number: self.scoring.surface.number.into(),
             arm: self.scoring.request.arm,
+            history: history.map(|history| history_for_peer(history, bids.iter().map(|bid| bid.campaign))),
             ..peer::TakeRequest::default()
         };
-        let cells = offers.iter().filter_map(|offer| self.scoring.entry(offer)).map(|entry| entry.cell.clone());
+        let cells = bids.iter().map(|bid| self.scoring.entry(bid).cell.clone());
         let carried = Carried::add(&self.router.topology, cells, &mut request);
         let mut result = self
             .router
@@ -325,18 +354,18 @@ impl<'a> FanOut<'a> {
             .take(&self.router.topology, self.router.feature_level(), node, request, until)
             .await;
         carried.apply(result.as_mut().ok());
-        (node, offers, result)
+        (node, bids, result)
     }
 
-    fn take_tokens(&self, offers: Vec<Bid>, response: peer::TakeResponse, placing: &mut Placing) {
+    fn take_tokens(&self, bids: Vec<Bid>, response: peer::TakeResponse, placing: &mut Placing) {
         let mut taken = response.taken.into_iter();
-        for offer in offers {
+        for bid in bids {
             match taken.next().and_then(Token::from_peer) {
-                Some(token) => placing.placed.push((offer, token)),
+                Some(token) => placing.fill_slot(bid, token, self.scoring.query.now_ms),
                 None => {
                     // The leader has counted the lost placement.
                     self.router.topology.metrics.takes_refused.inc();
-                    placing.selection.refuse(&offer);
+                    placing.refuse(bid, ClaimStatus::Unavailable);
                 }
             }
         }
@@ -345,10 +374,10 @@ impl<'a> FanOut<'a> {
     /// Tells other nodes which of their campaigns' bids for slots were lost. Pacing and explanations need it.
     fn report_losses(&self, placing: &Placing) {
         let mut remote: BTreeMap<(NodeId, bool), HashMap<u64, u32, KeyState>> = BTreeMap::new();
-        for offer in placing.selection.losers() {
-            if let Some(Route::Remote(node)) = self.scoring.entry(offer).map(|entry| self.route(entry)) {
-                let is_shared = placing.why_lost(offer) == LostReason::SharedTrack;
-                *remote.entry((node, is_shared)).or_default().entry(offer.campaign).or_default() += 1;
+        for bid in placing.selection.losers() {
+            if let Route::Remote(node) = route(&self.routes, self.scoring.entry(bid)) {
+                let is_shared = placing.why_lost(bid) == LostReason::SharedTrack;
+                *remote.entry((node, is_shared)).or_default().entry(bid.campaign).or_default() += 1;
             }
         }
         for ((node, is_shared), campaigns) in remote {
@@ -357,16 +386,16 @@ impl<'a> FanOut<'a> {
         }
     }
 
-    /// Where a campaign was scored.
-    fn route(&self, entry: &Entry) -> Route {
-        self.routes.get(&entry.shard()).copied().unwrap_or(Route::Local)
-    }
-
     fn set_all_missing(&mut self, node: NodeId, reason: MissingReason) {
         for (shard, _) in self.routes.iter().filter(|(_, route)| **route == Route::Remote(node)) {
             self.scoring.coverage.set_missing(*shard, reason);
         }
     }
+}
+
+/// Where a campaign was scored.
+fn route(routes: &BTreeMap<ShardId, Route>, entry: &Entry) -> Route {
+    routes.get(&entry.shard()).copied().unwrap_or(Route::Local)
 }
 
 /// Where to request a shard after the `called` node did not score it: from its leader as known here `now`, or from the

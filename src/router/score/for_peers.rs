@@ -4,7 +4,9 @@ use std::iter::repeat;
 
 use andante_actor::cell::{BidContext, OptInAccess, ScoreQuery};
 use andante_api::CANDIDATES_MAX;
-use andante_campaign::{explain::LostReason, listener_cost::Ceiling, opt_in::OptInTerms, score::Intent};
+use andante_campaign::{
+    explain::LostReason, guardrails::History, listener_cost::Ceiling, opt_in::OptInTerms, score::Intent,
+};
 use andante_cluster::ShardId;
 use tonic::Status;
 
@@ -53,7 +55,16 @@ impl Router {
                 OptInAccess::Open(OptInTerms { ceiling, floor_share, is_crowded_out: crowded_out })
             }
         };
-        let query = ScoreQuery { typical_relevance, skip_margin, opt_ins, seed: request.seed, ..query };
+        // The calling node applies the caps if it has the history, so an empty one lets every bid pass.
+        let history = request.has_history.then(History::default);
+        let query = ScoreQuery {
+            history: history.as_ref(),
+            typical_relevance,
+            skip_margin,
+            opt_ins,
+            seed: request.seed,
+            ..query
+        };
         let ceiling = Ceiling { boost: request.ceiling, usual_micros: request.usual_price_micros };
         let context = BidContext {
             has_slate: request.cutoff.is_some(),

@@ -2,22 +2,28 @@
 
 use andante_campaign::{forecast::Request, score::Intent};
 
-use super::scoring::Scoring;
+use super::{scoring::Scoring, winners::Placing};
 use crate::{
     forecast_counts::{Fate, slot},
     router::Router,
 };
 
 impl Router {
-    /// Counts a request that can promote at most `room` tracks, with the offers and the placements of its reply.
-    pub(super) fn count_request<L>(&self, scoring: &Scoring<L>, room: usize, offers: usize, placements: usize) {
+    /// Counts a request, with the offers and the placements of its reply.
+    pub(super) fn count_request<L>(&self, scoring: &Scoring<L>, placing: &Placing) {
         let Scoring { request, query, surface, candidates, organic, skipped, .. } = scoring;
         if query.intent == Intent::Preview || request.dry_run {
             return;
         }
         let counters = &self.counters;
-        counters.note(surface.number, Fate::Offered, offers);
-        counters.note(surface.number, Fate::PlacedInSlot, placements);
+        let placements = placing.placements.len();
+        if let Some(claims) = scoring.claims {
+            counters.note(surface.number, Fate::Offered, placements);
+            counters.note(surface.number, Fate::Claimed, if claims.hold_out { 0 } else { placements });
+        } else {
+            counters.note(surface.number, Fate::Offered, placing.offers.len());
+            counters.note(surface.number, Fate::PlacedInSlot, placements);
+        }
         let counted = Request {
             now_ms: query.now_ms,
             seed: query.seed,
@@ -31,7 +37,7 @@ impl Router {
             typical_relevance: query.typical_relevance,
             organic,
             skipped,
-            room,
+            room: placing.room,
         };
         counters.count(&counted, self.workload.is_overloaded());
     }

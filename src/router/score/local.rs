@@ -13,12 +13,12 @@ use andante_machine::mutant;
 use tokio::time::Instant;
 
 use super::{
-    call::ScoreCall,
+    call::SlateCall,
     candidates::Candidates,
     coverage::ShardCoverage,
-    reply::Scored,
+    measure::Reply,
     runs::CACHED_CAMPAIGNS,
-    scoring::{Scoring, Surface, intent},
+    scoring::{Asked, Scoring, intent},
     slate,
     winners::Placing,
 };
@@ -28,10 +28,9 @@ use crate::{
 };
 
 /// The result of scoring on this node.
-#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-pub(super) enum LocalScore<'a> {
+pub(super) enum LocalScore<'a, R> {
     /// The reply.
-    Complete(Scored<'a>),
+    Complete(R),
     /// Other nodes must be asked.
     Partial(Box<(Scoring<'a, TrackEntries>, Found)>),
 }
@@ -39,21 +38,22 @@ pub(super) enum LocalScore<'a> {
 /// How far a request is.
 pub(super) enum Found {
     /// The bids of this node. Other nodes score some of the shards.
-    Offers(Vec<Bid>),
+    Bids(Vec<Bid>),
     /// The winners so far. Some of them need a token from their leader.
     Winners(Box<Placing>),
 }
 
 impl Router {
-    /// Scores the campaigns of this node; the reply, if these are all.
-    pub(super) fn score_locally<'a>(&self, call: &'a ScoreCall, surface: Surface, deadline: Instant) -> LocalScore<'a> {
+    /// Scores the campaigns of this node. Returns the reply if no other node is needed.
+    pub(super) fn score_locally<'a, R: Reply>(&self, asked: Asked<'a>, deadline: Instant) -> LocalScore<'a, R> {
+        let Asked { call, slate, surface, history } = asked;
         let request = &call.fields;
         let in_time = Instant::now() < deadline;
         let listener = listener_hash(&request.listener_id);
         let candidates = Candidates::of(call);
         let relevances = candidates.relevances.iter().copied();
         let settings = &self.settings.load().settings;
-        let organic = slate::organic(request, &candidates.relevances);
+        let organic = slate::organic(request, slate, &candidates);
         let source = slate::source(request, surface.hash);
         let limits = settings.limits(&request.surface, self.feature_level());
         let explains = request.explain || self.decision_log.samples(listener);
@@ -78,6 +78,7 @@ impl Router {
             },
             skip_margin: settings.skip_margin,
             opt_ins,
+            history,
             seed: self.sources.seed(self.seed_salt),
             ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
         };
@@ -101,6 +102,7 @@ impl Router {
         let mut scoring = Scoring {
             request,
             query,
+            claims: slate.map(SlateCall::claim_options),
             explains,
             surface,
             candidates,
@@ -117,22 +119,21 @@ impl Router {
             coverage,
             refusals: Vec::new(),
         };
-        let mut offers = Vec::new();
-        scoring.collect_bids(&mut offers, |coverage, shard| {
+        let mut bids = Vec::new();
+        scoring.collect_bids(&mut bids, |coverage, shard| {
             let route =
                 || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
             coverage.is_local(shard, route)
         });
         if !scoring.coverage.remote().is_empty() {
-            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Offers(offers))));
+            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Bids(bids))));
         }
-        let mut placing = Placing::new(&scoring, offers);
-        placing.take_here(self, &scoring, |_| false);
+        let mut placing = Placing::new(&scoring, bids);
+        self.take_here(&mut scoring, &mut placing, |_| false);
         if placing.waits_for_leaders() {
             return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Winners(Box::new(placing)))));
         }
-        placing.count_here(&scoring, |_| false);
-        LocalScore::Complete(self.scored(scoring, placing))
+        LocalScore::Complete(self.finish(scoring, placing, |_| false))
     }
 
     /// The node that scores a shard. Without a known leader this is the latest one, if it can be reached: its cells

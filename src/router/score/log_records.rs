@@ -1,34 +1,39 @@
 //! Makes the decision log's records of score requests.
 
-use andante_api::v1::{self, BidRecord, DecisionReason, DecisionRecord};
-use andante_campaign::score::Intent;
+use andante_api::v1::{self, BidRecord, ClaimStatus, DecisionReason, DecisionRecord};
+use andante_campaign::{merge::Bid, score::Intent};
 
-use super::{explain::Decided, odds::Odds, scoring::Scoring};
+use super::{explain::Decided, odds::Odds, scoring::Scoring, winners::Placing};
 use crate::{
     decision_log::Record,
     router::Router,
     tokens::{offer_id, placement_id},
+    topology::Entry,
 };
 
 impl Router {
-    /// Logs a score request with its response.
-    pub(super) fn log_score<L>(
+    /// Logs a score request with its result. A finished slate is logged as offers with their claims.
+    pub(super) fn log_score<L: AsRef<[Entry]>>(
         &self,
         scoring: &Scoring<L>,
+        placing: &Placing,
         (decided, odds): (&[Decided], Vec<Odds>),
         bids_omitted: u32,
-        response: &v1::ScoreResponse,
     ) {
         let Scoring { request, query, candidates, .. } = scoring;
+        let (slots, claimed) =
+            placing.placements.split_at(if scoring.claims.is_some() { 0 } else { placing.placements.len() });
+        let with_offer =
+            |(winner, placement): &'_ (Bid, v1::Placement)| Some((self.offer(scoring, winner)?, placement.clone()));
+        let claimed: Vec<(v1::Offer, v1::Placement)> = claimed.iter().filter_map(with_offer).collect();
+        let offers = || placing.offers.iter().chain(claimed.iter().map(|(offer, _)| offer));
         let bid =
             |(&Decided { position, cell, reason, score, steady_score, relevance_needed }, odds): (&Decided, Odds)| {
                 let view = cell.view();
                 let is_promoted = reason == DecisionReason::Promoted;
-                let offer = response.offers.iter().find(|offer| is_promoted && offer.candidate as usize == position);
-                let placement = response
-                    .placements
-                    .iter()
-                    .find(|placed| is_promoted && placed.track_id == candidates.track_id(position));
+                let offer = offers().find(|offer| is_promoted && offer.candidate as usize == position);
+                let slot = slots.iter().find(|(winner, _)| is_promoted && winner.candidate as usize == position);
+                let placement = slot.map(|(_, placement)| placement);
                 let (allowance, sequence) = self.token_numbers(placement);
                 BidRecord {
                     candidate: position as u32,
@@ -70,5 +75,8 @@ impl Router {
             bids_omitted,
         };
         self.decision_log.add(query.listener, Record::Decision(record));
+        for (offer, placement) in &claimed {
+            self.log_claim(&offer.quote, placing.claim.options, ClaimStatus::Placed, Some(placement));
+        }
     }
 }

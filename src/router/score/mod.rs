@@ -1,6 +1,15 @@
-//! Answers requests for slates, offers, slots and previews.
+//! Answers requests for slates, offers, slots and previews. They all pass through the same stages, and `run` joins them.
+//!
+//! | stage | module | what it does |
+//! |---|---|---|
+//! | bids | `local`, `scoring` | Asks the cell of each campaign that has one of the `candidates`. |
+//! | contest | `winners` | Picks the winners. It changes nothing, so it can run again after a refusal. |
+//! | tokens | `take` | Gets a token for each winner of a slate or a slot. Offers get a signed quote instead. |
+//! | measurement | `measure` | Counts the final result for pacing, listener cost, forecasts and the decision log. |
+//! | reply | `slate_reply`, `score_reply` | Makes the response, and changes nothing. |
+//!
+//! `fanout` asks other nodes for the bids and the tokens that this node lacks, and `for_peers` answers such calls for bids.
 
-mod build_slate;
 mod call;
 mod candidates;
 mod coverage;
@@ -10,12 +19,15 @@ mod for_peers;
 mod forecast_counts;
 mod local;
 mod log_records;
+mod measure;
 mod odds;
-mod reply;
 mod run;
 mod runs;
+mod score_reply;
 mod scoring;
 mod slate;
+mod slate_reply;
+mod take;
 mod winners;
 
 pub use self::call::{ScoreCall, SlateCall};

@@ -43,6 +43,9 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
     };
     // A preview promotes nothing, and another node does not send the bids that it has dropped.
     let is_known = query.intent != Intent::Preview && scoring.coverage.remote().is_empty();
+    // Chance also decides which of its bids a campaign keeps if its cap has no room for all. That is not modelled.
+    let exceeds_cap: BTreeSet<u64> =
+        placing.awarded.iter().flat_map(|awarded| &awarded.beyond_cap).map(|(_, campaign)| *campaign).collect();
     let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
         let candidate = position as u32;
         let is_opt_in = cell.view().settings.goal == GoalKind::OptIn;
@@ -63,7 +66,9 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
             if won > 0.0 && (bidders.contains(&cell.key) || cell.can_deliver(query)) { admitted * won } else { 0.0 }
         };
         // The campaign's weights may have changed since its bid. An estimator must never divide by 0.
-        let probability = is_known.then(probability).filter(|p| *p > 0.0 || reason != DecisionReason::Promoted);
+        let probability = (is_known && !exceeds_cap.contains(&cell.key))
+            .then(probability)
+            .filter(|p| *p > 0.0 || reason != DecisionReason::Promoted);
         let boost_needed = cutoff.map(|cutoff| need(relevance, cutoff)).filter(|need| need.is_finite());
         Odds { cutoff, boost_needed, probability }
     };
@@ -82,15 +87,17 @@ fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[D
         return [bids.copied().collect(), Vec::new()];
     };
     let left_to_opt_ins = decided_as(DecisionReason::OwnOptIn);
+    let beyond_cap: BTreeSet<(u32, u64)> = awarded.beyond_cap.iter().copied().collect();
     let has_competed = |bid: &Bid| {
-        !awarded.withdrawn.contains(&bid.campaign) && !left_to_opt_ins.contains(&(bid.candidate, bid.campaign))
+        !beyond_cap.contains(&(bid.candidate, bid.campaign))
+            && !awarded.withdrawn.contains(&bid.campaign)
+            && !left_to_opt_ins.contains(&(bid.candidate, bid.campaign))
     };
-    let paid = auction.bids.iter().filter(|(.., bid)| !bid.is_opt_in()).filter_map(|&(candidate, entry, bid)| {
-        let campaign = scoring.entries(candidate as usize)[entry as usize].key();
-        bid.offer(&scoring.query, (candidate, entry), campaign)
-    });
     let is_free = |bid: &&Bid| Standing::of(&awarded.contest, bid.candidate).winner.is_none();
-    [paid.filter(has_competed).collect(), auction.opt_in_offers.iter().filter(is_free).copied().collect()]
+    [
+        auction.paid.iter().copied().filter(has_competed).collect(),
+        auction.opt_ins.iter().filter(is_free).copied().filter(has_competed).collect(),
+    ]
 }
 
 /// Whether other draws could have turned this decision into a promotion, or a promotion into it.

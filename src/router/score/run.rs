@@ -1,16 +1,16 @@
 //! Takes a score request through its stages, on this node and on others.
 
 use andante_api::v1;
-use andante_base::feature;
+use andante_base::{feature, work::Counted};
 use andante_campaign::{score::Intent, token::surface_hash};
 use tokio::time::Instant;
 
 use super::{
-    call::ScoreCall,
+    call::{ScoreCall, SlateCall},
     candidates::Candidates,
     local::LocalScore,
-    reply::Scored,
-    scoring::{Surface, intent},
+    measure::Reply,
+    scoring::{Asked, Surface, intent},
 };
 use crate::router::Router;
 
@@ -23,10 +23,27 @@ impl Router {
 
     /// Like [`Router::score`], for a request as the handler decodes it.
     pub async fn score_call(&self, call: &ScoreCall, deadline: Instant) -> v1::ScoreResponse {
-        self.run_score(call, deadline).await.response
+        self.run_score(call, None, None, deadline).await
     }
 
-    pub(super) async fn run_score<'a>(&'a self, call: &'a ScoreCall, deadline: Instant) -> Scored<'a> {
+    /// Builds the slate of a valid request before `deadline`. It gives up its `permit` among the scores before it waits for
+    /// an allowance, so that waiting calls do not keep out the others.
+    pub async fn build_slate(
+        &self,
+        call: &SlateCall,
+        permit: Counted<'_>,
+        deadline: Instant,
+    ) -> v1::BuildSlateResponse {
+        self.run_score(&call.score, Some(call), Some(permit), deadline).await
+    }
+
+    async fn run_score<R: Reply>(
+        &self,
+        call: &ScoreCall,
+        slate: Option<&SlateCall>,
+        permit: Option<Counted<'_>>,
+        deadline: Instant,
+    ) -> R {
         let request = &call.fields;
         let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
         if intent(request) != Intent::Preview {
@@ -40,11 +57,13 @@ impl Router {
                 }
             }
         }
-        match self.score_locally(call, surface, deadline) {
-            LocalScore::Complete(scored) => scored,
-            // Boxed, so that requests without a remote part have small futures.
-            LocalScore::Partial(part) => Box::pin(self.score_remotely(part.0, part.1, deadline)).await,
-        }
+        let history = self.history_of(request.history.as_ref());
+        let part = match self.score_locally(Asked { call, slate, surface, history: history.as_ref() }, deadline) {
+            LocalScore::Complete(reply) => return reply,
+            LocalScore::Partial(part) => part,
+        };
+        // Boxed, so that requests without a remote part have small futures.
+        Box::pin(self.score_remotely(part.0, part.1, permit, deadline)).await
     }
 
     /// Whether a campaign promotes one of the candidates, or the catalog cannot tell.

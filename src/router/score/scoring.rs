@@ -9,6 +9,7 @@ use andante_actor::{
 use andante_api::v1::{self, DecisionReason};
 use andante_base::blocked::OwnerBlocks;
 use andante_campaign::{
+    guardrails::History,
     merge::{Bid, chance},
     score::Intent,
     slate::Organic,
@@ -16,11 +17,15 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 
 use super::{
+    call::{ScoreCall, SlateCall},
     candidates::Candidates,
     coverage::ShardCoverage,
     runs::{Run, Runs},
 };
-use crate::topology::{Entry, TrackEntries};
+use crate::{
+    tokens::ClaimOptions,
+    topology::{Entry, TrackEntries},
+};
 
 /// A request's surface.
 #[derive(Clone, Copy)]
@@ -30,11 +35,23 @@ pub(super) struct Surface {
     pub(super) number: u16,
 }
 
+/// A valid request, with what the node has looked up for it.
+#[derive(Clone, Copy)]
+pub(super) struct Asked<'a> {
+    pub(super) call: &'a ScoreCall,
+    /// Present if the request is for a finished slate.
+    pub(super) slate: Option<&'a SlateCall>,
+    pub(super) surface: Surface,
+    pub(super) history: Option<&'a History>,
+}
+
 /// A request in progress. `L` borrows the catalog's lists, or owns them once other nodes must be asked.
 pub(super) struct Scoring<'a, L> {
     /// The request without its candidates.
     pub(super) request: &'a v1::ScoreRequest,
-    pub(super) query: ScoreQuery,
+    pub(super) query: ScoreQuery<'a>,
+    /// Present if the node finishes the slate, and therefore claims the winners itself.
+    pub(super) claims: Option<ClaimOptions>,
     /// Whether the reasons of all decisions are needed, for the caller or for the decision log.
     pub(super) explains: bool,
     pub(super) surface: Surface,
@@ -67,9 +84,14 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         self.lists.get(candidate).and_then(Option::as_ref).map_or(&[], AsRef::as_ref)
     }
 
-    /// The campaign behind an offer.
-    pub(super) fn entry(&self, offer: &Bid) -> Option<&Entry> {
-        self.entries(offer.candidate as usize).get(offer.entry as usize)
+    /// The campaign behind a bid. The request holds on to what it has found in the catalog, so it always exists.
+    pub(super) fn entry(&self, bid: &Bid) -> &Entry {
+        &self.entries(bid.candidate as usize)[bid.entry as usize]
+    }
+
+    /// Whether the node gets a token for each winner.
+    pub(super) fn takes_tokens(&self) -> bool {
+        self.claims.is_some() || self.query.intent == Intent::Slots
     }
 
     /// The score that the reply shows for a bid of this campaign. Without a slate, bids compete before the ceiling applies.
@@ -81,17 +103,20 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         }
     }
 
-    /// Appends the bids of this node's cells in the shards that `is_local` accepts. The auction keeps those of opt-ins.
+    /// Collects the bids of this node's cells in the shards that `is_local` accepts. They go to the auction if there is one,
+    /// and otherwise to `bids`.
     pub(super) fn collect_bids(
         &mut self,
-        offers: &mut Vec<Bid>,
+        bids: &mut Vec<Bid>,
         mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
     ) {
         let query = &self.query;
         let is_dry_run = self.request.dry_run;
         let mut runs = Runs::of(&self.lists, self.needs_preload);
-        offers.reserve(runs.bids());
-        self.auction.iter_mut().for_each(|auction| auction.bids.reserve(runs.bids()));
+        match &mut self.auction {
+            Some(auction) => auction.cell_bids.reserve(runs.bids()),
+            None => bids.reserve(runs.bids()),
+        }
         while let Some(Run { candidate: i, first_entry, entries }) = runs.next(|candidate, cell| {
             self.auction.as_ref().is_none_or(|auction| auction.reads(cell, self.candidates.relevances[candidate]))
         }) {
@@ -102,7 +127,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
             for (position, entry) in
                 (first_entry..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
             {
-                let bid = match (excluded, &mut self.auction) {
+                let entered = match (excluded, &mut self.auction) {
                     _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
                         Err(DecisionReason::TrackBlocked)
                     }
@@ -114,12 +139,10 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     (None, None) => entry
                         .cell
                         .bid_without_slate(query, self.context, (track, relevance), is_dry_run)
-                        .map(|bid| Some(offer(query, (i as u32, position), entry.key(), bid))),
+                        .map(|priced| bids.push(to_bid(query, (i as u32, position), entry.key(), priced))),
                 };
-                match bid {
-                    Ok(offer) => offers.extend(offer),
-                    Err(reason) if self.explains => self.refusals.push((i as u32, entry.key(), reason)),
-                    Err(_) => {}
+                if let Some(reason) = entered.err().filter(|_| self.explains) {
+                    self.refusals.push((i as u32, entry.key(), reason));
                 }
             }
         }
@@ -144,6 +167,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
         let Self {
             request,
             query,
+            claims,
             explains,
             surface,
             candidates,
@@ -164,6 +188,7 @@ impl<'a> Scoring<'a, &TrackEntries> {
         Scoring {
             request,
             query,
+            claims,
             explains,
             surface,
             candidates,
@@ -192,8 +217,8 @@ pub(super) fn intent(request: &v1::ScoreRequest) -> Intent {
     }
 }
 
-/// The offer of the campaign that has this position among those of the candidate at this position.
-pub(super) fn offer(query: &ScoreQuery, (candidate, position): (u32, u32), campaign: u64, bid: PricedScore) -> Bid {
+/// The bid of the campaign that has this position among those of the candidate at this position.
+pub(super) fn to_bid(query: &ScoreQuery, (candidate, position): (u32, u32), campaign: u64, bid: PricedScore) -> Bid {
     let PricedScore { score, price_micros } = bid;
     Bid { candidate, entry: position, campaign, score, price_micros, chance: chance(query.seed, campaign) }
 }

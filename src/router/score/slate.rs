@@ -1,25 +1,46 @@
 //! Passes a request that says where its slate ends to the auction, and turns the result into parts of the reply.
 
 use andante_actor::{
-    auction::{Auction, AuctionRequest, Awarded},
+    auction::{AuctionRequest, Awarded},
     cell::{BidContext, Cell},
 };
 use andante_api::v1;
 use andante_base::records::SurfaceCost;
 use andante_campaign::{
-    listener_cost::{Limits, Usage},
+    listener_cost::Limits,
     merge::Bid,
     score::Intent,
-    slate::{Organic, Protection, SlateRule},
+    slate::{Contest, Organic, Protection, SlateRule},
 };
 
-use super::scoring::Scoring;
+use super::{call::SlateCall, candidates::Candidates, scoring::Scoring};
 use crate::{learned::listener_cost::Source, router::Router, topology::Entry};
 
 /// The candidates that a request's listener hears without promotion.
-pub(super) fn organic(request: &v1::ScoreRequest, relevances: &[f64]) -> Organic {
+pub(super) fn organic(request: &v1::ScoreRequest, slate: Option<&SlateCall>, candidates: &Candidates) -> Organic {
     let v1::ScoreRequest { slate_length, cutoff, organic_depth, .. } = *request;
-    Organic::new(SlateRule { length: slate_length as usize, cutoff, organic_depth: organic_depth as usize }, relevances)
+    let length = slate_length as usize;
+    let own = slate.filter(|slate| slate.own_slate);
+    let rule = SlateRule { length, cutoff, organic_depth: organic_depth as usize, is_own: own.is_some() };
+    let mut pinned = candidates.above_range.clone();
+    if let Some(own) = own {
+        pinned.retain(|position| (*position as usize) < length);
+        // The listener would hear a track that is in the slate twice, even if one of its positions were given away.
+        let repeated = candidates.repeats().iter().filter(|(repeat, _)| *repeat < length).map(|(_, first)| *first);
+        pinned.extend(own.pinned_positions().flatten().chain(repeated).map(|position| position as u32));
+        pinned.sort_unstable();
+        pinned.dedup();
+    }
+    Organic::with_pins(rule, &candidates.relevances, pinned)
+}
+
+/// The positions of the tracks to play, in order, if these winners of the contest are played.
+pub(super) fn arrange(candidates: &Candidates, organic: &Organic, contest: &Contest, played: &[Bid]) -> Vec<u32> {
+    let mut slate = organic.arrange(contest, &candidates.relevances, played);
+    if slate.len() < organic.length() && !organic.rule().is_own {
+        slate.extend(candidates.below_range().take(organic.length() - slate.len()));
+    }
+    slate
 }
 
 /// The meter of a request whose surface has this hash.
@@ -56,39 +77,30 @@ impl Router {
 }
 
 impl<L: AsRef<[Entry]>> Scoring<'_, L> {
-    /// Lets at most `room` winners enter the slate, if the request has an auction.
-    pub(super) fn award(&self, offers: &[Bid], room: usize) -> Option<Awarded> {
+    /// Calls the auction with this request, in which at most `room` winners may enter the slate.
+    pub(super) fn with_auction_request<T>(&self, room: usize, call: impl FnOnce(&AuctionRequest) -> T) -> T {
         let is_barred = |position: u32, cell: &Cell| {
             let track = self.candidates.tracks[position as usize];
             let blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
             blocks.is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
                 || self.skipped.binary_search(&track).is_ok()
         };
-        let request = AuctionRequest {
+        call(&AuctionRequest {
             is_barred: &is_barred,
             query: &self.query,
             organic: &self.organic,
             tracks: self.candidates.tracks,
             relevances: &self.candidates.relevances,
+            room,
             is_dry_run: self.request.dry_run,
             explains: self.explains,
-        };
-        Some(self.auction.as_ref()?.award(&request, |candidate| self.entries(candidate as usize), offers, room))
+        })
     }
 
-    /// Counts the slate in which these winners are played, and returns its cost.
-    pub(super) fn measure(&self, router: &Router, auction: &Auction, awarded: &Awarded, played: &[Bid]) -> f64 {
-        let mut slate = auction.cost(awarded, &self.candidates.relevances, played);
-        if self.query.intent == Intent::Offers {
-            let v1::OfferUsage { offers, offered_cost, used, used_cost } =
-                self.request.earlier_usage.unwrap_or_default();
-            slate.usage = Some(Usage { offers: offers.into(), offered_cost, used: used.into(), used_cost });
-        }
-        if self.query.intent != Intent::Preview {
-            let source = source(self.request, self.surface.hash);
-            router.listener_costs.observe(source, slate, self.organic.length(), self.query.monotonic_ms);
-        }
-        slate.cost
+    /// Holds a contest for at most `room` winners, if the request has an auction.
+    pub(super) fn contest(&self, room: usize) -> Option<Awarded> {
+        let auction = self.auction.as_ref()?;
+        Some(self.with_auction_request(room, |request| auction.contest(request, |at| self.entries(at as usize))))
     }
 
     /// The offers that keep the protected tracks in the slate while these winners enter it.
@@ -108,12 +120,5 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
             })
         };
         awarded.contest.protections(entering).into_iter().filter_map(offer).collect()
-    }
-
-    /// The tracks to play. Candidates with an invalid relevance fill a slate that would otherwise be too short.
-    pub(super) fn slate(&self, awarded: &Awarded, played: &[Bid]) -> Vec<String> {
-        let candidates = &self.candidates;
-        let valid = awarded.contest.slate(&candidates.relevances, played).into_iter().map(|position| position as usize);
-        valid.chain(candidates.invalid()).take(self.organic.length()).map(|at| candidates.track_id(at).into()).collect()
     }
 }

@@ -18,12 +18,17 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
+use tokio::time::Duration;
+
 use super::settler::Settler;
 
 /// This many outcomes leave at once. They fill their entries, and their callers may be able to send more.
 const ENOUGH_OUTCOMES: usize = 4_096;
 /// Posts are dropped while this many outcomes have no result yet. Admission bounds those of reports.
 const UNSETTLED_MAX: usize = 262_144;
+/// How long the node tries to settle an outcome that has no caller. Otherwise the token's first report or its expiry does
+/// the same.
+const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The patient outcomes of one node.
 pub(crate) struct Collector {
@@ -85,10 +90,10 @@ impl Collector {
     }
 
     /// Holds an outcome that has no caller, unless too many are unsettled.
-    pub(crate) fn post(&self, shard: ShardId, outcome: Outcome, deadline: Instant) {
+    pub(crate) fn post(&self, shard: ShardId, outcome: Outcome) {
         let has_room = self.state.lock().in_flight < UNSETTLED_MAX;
         if has_room {
-            drop(self.hold(shard, vec![outcome], deadline));
+            drop(self.hold(shard, vec![outcome], Instant::now() + POST_TIMEOUT));
         }
     }
 
@@ -160,9 +165,7 @@ mod tests {
     async fn outcomes_leave_at_once_after_a_flush_or_when_there_are_enough_and_posts_are_bounded() {
         let settings = SettingsInForce::new(VersionedSettings { settings: ClusterSettings::default(), revision: 1 });
         let collector = Collector::new(Arc::new(NodeClock::new(Arc::new(SystemClock::default()), settings)));
-        let deadline = Instant::now() + Duration::from_secs(9);
-        let post =
-            |count| (0..count).for_each(|at| collector.post(ShardId(at as u32 % 2), Outcome::default(), deadline));
+        let post = |count| (0..count).for_each(|at| collector.post(ShardId(at as u32 % 2), Outcome::default()));
         for (count, flushes, waits) in
             [(ENOUGH_OUTCOMES - 1, false, true), (ENOUGH_OUTCOMES, false, false), (1, true, false)]
         {

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use andante_actor::cell::{ClaimRefused, WaitingClaim, track_key};
+use andante_actor::cell::{Cell, ClaimRefused, ScoreQuery, WaitingClaim, track_key};
 use andante_api::v1::{self, ClaimStatus};
 use andante_base::feature;
 use andante_campaign::{
     goal::GoalKind,
-    guardrails::{listener_room, slate_placements},
+    guardrails::{History, listener_room, slate_placements},
     lift::Method,
     proto::{Kind, Outcome},
     quote::Quote,
@@ -22,27 +22,37 @@ use andante_cluster::{NodeId, env::Backoff};
 use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 
-use super::{log_records::measures_lift, mint::Token};
+use super::{
+    history::{history_for_peer, history_from_peer},
+    mint::Token,
+};
 use crate::{exchange::Carried, forecast_counts::Fate, peer::v1 as peer, router::Router};
 
 /// The pause between two attempts. An allowance takes about one tick to arrive.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(40));
 /// No further attempt starts this close to the deadline, because its token could be lost.
 const LAST_ATTEMPT: Duration = Duration::from_millis(50);
-/// How long the node tries to count a placement for lift, and to free the money of a hold-out. Otherwise the token's
-/// first outcome does both.
-const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What applies to all quotes of a claim.
-#[derive(Clone, Copy)]
-struct ClaimOptions {
-    hold_out: bool,
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ClaimOptions {
+    pub(crate) hold_out: bool,
     /// Whether the placements count for lift.
-    measured: bool,
-    hold_out_share: f64,
-    hold_ms: u64,
+    pub(crate) measures_lift: bool,
+    pub(crate) hold_out_share: f64,
+    pub(crate) hold_ms: u64,
     /// Whether another node has passed the claim on.
-    for_peer: bool,
+    pub(crate) for_peer: bool,
+}
+
+/// A claim in progress.
+#[derive(Default)]
+pub(crate) struct Claim<'a> {
+    pub(crate) options: ClaimOptions,
+    /// The listener's history, with the tokens that the claim has got so far.
+    pub(crate) history: Option<History>,
+    /// The quotes as the caller has sent them. Those of a finished slate are signed only if they go to a leader.
+    pub(crate) signed: &'a [Vec<u8>],
 }
 
 /// A token with the name of its campaign.
@@ -54,6 +64,10 @@ type Open<'a> = (usize, Quote<'a>);
 impl Router {
     /// Claims the quotes of a valid request before `deadline`. Returns one result for each, in order.
     pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
+        let v1::ClaimRequest { hold_out, hold_out_share, hold_ms, .. } = *request;
+        let measures_lift = hold_out || request.measures_lift || hold_out_share > 0.0;
+        let options = ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, for_peer: false };
+        let mut claim = Claim { options, history: self.history_of(request.history.as_ref()), signed: &request.quotes };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
         let mut first_positions = BTreeMap::new();
@@ -70,33 +84,6 @@ impl Router {
                 Err(status) => results[position] = refused(status),
             }
         }
-        self.claim_open(request, open, &mut results, deadline).await;
-        for (quote, position) in first_positions {
-            self.topology.metrics.claim(results[position].status());
-            if self.decision_log.is_read() {
-                self.log_claim(quote, request, &results[position]);
-            }
-        }
-        repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
-        results
-    }
-
-    /// Claims authentic quotes, and writes each result to the quote's position. The request need not list their signed forms.
-    pub(crate) async fn claim_open(
-        &self,
-        request: &v1::ClaimRequest,
-        mut open: Vec<Open<'_>>,
-        results: &mut [v1::ClaimResult],
-        deadline: Instant,
-    ) {
-        let options = ClaimOptions {
-            hold_out: request.hold_out,
-            measured: measures_lift(request),
-            hold_out_share: request.hold_out_share,
-            hold_ms: request.hold_ms,
-            for_peer: false,
-        };
-        let surfaces: Vec<(usize, u16)> = open.iter().map(|(position, quote)| (*position, quote.surface)).collect();
         let (room, when_full) = self.room_for(request);
         if open.len() > room {
             // Paid campaigns go before opt-ins.
@@ -104,38 +91,73 @@ impl Router {
                 self.cell_of(quote).is_some_and(|cell| cell.view().settings.goal == GoalKind::OptIn)
             });
         }
-        // The quotes beyond that room get their turn if earlier ones are refused.
+        let decide = |(position, quote): Open, result: Result<Claimed, ClaimStatus>| {
+            self.counters.note(quote.surface, Fate::Claimed, usize::from(result.is_ok() && !hold_out));
+            results[position] = result.map_or_else(refused, |claimed| placed(&quote, hold_out, claimed));
+        };
+        for (position, quote) in self.claim_open(&mut claim, open, room, deadline, decide).await {
+            self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
+            results[position] = refused(when_full);
+        }
+        for (quote, position) in first_positions {
+            let result = &results[position];
+            self.topology.metrics.claim(result.status());
+            if self.decision_log.is_read() {
+                self.log_claim(quote, options, result.status(), result.placement.as_ref());
+            }
+        }
+        repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
+        results
+    }
+
+    /// Claims authentic quotes until `room` of them have a token, and passes each result to `decide`. Returns the quotes
+    /// that did not get their turn.
+    pub(crate) async fn claim_open<'a>(
+        &self,
+        claim: &mut Claim<'_>,
+        mut open: Vec<Open<'a>>,
+        mut room: usize,
+        deadline: Instant,
+        mut decide: impl FnMut(Open<'a>, Result<Claimed, ClaimStatus>),
+    ) -> Vec<Open<'a>> {
+        // The quotes beyond the room get their turn if earlier ones are refused.
         let mut surplus = open.split_off(open.len().min(room));
         let mut backoff = RETRY;
         let mut in_line = Vec::new();
         loop {
             let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
-            open.retain(|&(position, quote)| {
-                let Some(result) = decided(&quote, options, self.claim_here(&quote, options)) else {
-                    let leader = self.topology.remote_leader(self.topology.host.shard_of(quote.campaign));
-                    leader.inspect(|leader| at_leaders.entry(*leader).or_default().push((position, quote)));
-                    return leader.is_none();
-                };
-                results[position] = result;
-                false
-            });
-            if !at_leaders.is_empty() {
-                let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, request, quotes, deadline));
-                // Boxed, so that claims without a remote part have small futures.
-                for ((position, quote), attempt) in Box::pin(join_all(calls)).await.into_iter().flatten() {
-                    match decided(&quote, options, attempt) {
-                        Some(result) => results[position] = result,
-                        None => open.push((position, quote)),
-                    }
+            let mut attempts = Vec::with_capacity(open.len());
+            for (position, quote) in open.drain(..) {
+                let attempt = self.claim_here(&quote, claim);
+                let leader = || self.topology.remote_leader(self.topology.host.shard_of(quote.campaign));
+                match (matches!(attempt, Err(ClaimRefused::NotYet)) && Instant::now() < deadline).then(leader) {
+                    Some(Some(leader)) => at_leaders.entry(leader).or_default().push((position, quote)),
+                    _ => attempts.push(((position, quote), attempt)),
                 }
             }
-            if !surplus.is_empty() {
-                let placed = results.iter().filter(|result| result.placement.is_some()).count();
-                let free = (room - placed - open.len()).min(surplus.len());
-                open.extend(surplus.drain(..free));
-                if free > 0 && Instant::now() < deadline {
-                    continue;
+            if !at_leaders.is_empty() {
+                let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, claim, quotes, deadline));
+                // Boxed, so that claims without a remote part have small futures.
+                let answers = Box::pin(join_all(calls)).await;
+                for ((position, quote), attempt) in answers.into_iter().flatten() {
+                    if let Some(history) = claim.history.as_mut().filter(|_| attempt.is_ok()) {
+                        history.add(quote.campaign, self.topology.clock.now_ms());
+                    }
+                    attempts.push(((position, quote), attempt));
                 }
+            }
+            for (quote, attempt) in attempts {
+                room -= usize::from(attempt.is_ok());
+                match attempt {
+                    Ok(claimed) => decide(quote, Ok(claimed)),
+                    Err(ClaimRefused::Final(status)) => decide(quote, Err(status)),
+                    Err(ClaimRefused::NotYet) => open.push(quote),
+                }
+            }
+            let free = (room - open.len()).min(surplus.len());
+            open.extend(surplus.drain(..free));
+            if free > 0 && Instant::now() < deadline {
+                continue;
             }
             if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
                 break;
@@ -146,16 +168,9 @@ impl Router {
         }
         for (position, quote) in open {
             self.cell_of(&quote).inspect(|cell| cell.claim_timed_out(self.topology.clock.monotonic_ms()));
-            results[position] = refused(ClaimStatus::Unavailable);
+            decide((position, quote), Err(ClaimStatus::Unavailable));
         }
-        for (position, quote) in surplus {
-            self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
-            results[position] = refused(when_full);
-        }
-        for (position, surface) in surfaces {
-            let is_placed = results[position].placement.is_some() && !request.hold_out;
-            self.counters.note(surface, Fate::Claimed, usize::from(is_placed));
-        }
+        surplus
     }
 
     /// The most placements that a claim may make, and the status of the quotes beyond them.
@@ -169,15 +184,12 @@ impl Router {
     }
 
     /// Makes one attempt for each quote that another node could not claim by itself.
-    pub(crate) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
-        let options = ClaimOptions {
-            hold_out: request.hold_out,
-            measured: request.hold_out || request.measures_lift,
-            hold_out_share: request.hold_out_share,
-            hold_ms: request.hold_ms,
-            for_peer: true,
-        };
-        let attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, options);
+    pub(super) fn claim_for_peer(&self, request: &peer::TakeRequest) -> Vec<peer::Taken> {
+        let peer::TakeRequest { hold_out, hold_out_share, hold_ms, .. } = *request;
+        let measures_lift = hold_out || request.measures_lift;
+        let options = ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, for_peer: true };
+        let mut claim = Claim { options, history: history_from_peer(request), signed: &request.quotes };
+        let mut attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, &mut claim);
         let answers = request.quotes.iter().map(|quote| match attempt(quote) {
             Ok((token, campaign)) => peer::Taken { campaign, ..token.for_peer() },
             Err(ClaimRefused::Final(status)) => peer::Taken { claim_status: status.into(), ..peer::Taken::default() },
@@ -186,30 +198,36 @@ impl Router {
         answers.collect()
     }
 
-    /// Makes one attempt with this node's cell.
-    fn claim_here(&self, quote: &Quote, options: ClaimOptions) -> Result<Claimed, ClaimRefused> {
-        let shard =
-            self.topology.shards.get(self.topology.host.shard_of(quote.campaign)).ok_or(ClaimRefused::NotYet)?;
-        let surface = quote.surface;
-        let arm = quote.arm;
+    /// Makes one attempt with this node's cell, if the track may still be promoted.
+    fn claim_here(&self, quote: &Quote, claim: &mut Claim) -> Result<Claimed, ClaimRefused> {
         let track = track_key(quote.track_id);
         if self.blocked.hashes().contains(&track) {
             return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
         }
-        // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
-        let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
         let Some(cell) = self.cell_of(quote).filter(|cell| cell.incarnation == quote.incarnation) else {
             // Only the leader knows that the campaign is gone. Any other node may just be behind.
-            let is_gone = self.topology.shards.scores(shard.id, query.monotonic_ms);
+            let shard = self.topology.host.shard_of(quote.campaign);
+            let is_gone = self.topology.shards.scores(shard, self.topology.clock.monotonic_ms());
             return Err(if is_gone { ClaimRefused::Final(ClaimStatus::NotRunning) } else { ClaimRefused::NotYet });
         };
         if self.blocked.of_owners().as_ref().is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track)) {
             return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
         }
+        Ok((self.claim_from(&cell, quote, claim)?, String::from(&*cell.view().settings.name)))
+    }
+
+    /// Makes one attempt with the cell that has made the bid.
+    pub(crate) fn claim_from(&self, cell: &Cell, quote: &Quote, claim: &mut Claim) -> Result<Token, ClaimRefused> {
+        let Quote { surface, arm, .. } = *quote;
+        let options = claim.options;
+        let track = track_key(quote.track_id);
+        // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
+        let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
+        let query = ScoreQuery { history: claim.history.as_ref(), ..query };
         let awaits_allowance = || {
-            shard
-                .book()
-                .stored(cell.key)
+            let Some(shard) = self.topology.shards.get(cell.shard.id) else { return false };
+            let book = shard.book();
+            book.stored(cell.key)
                 .is_some_and(|stored| cell.awaits_allowance(&stored.state(), self.topology.me, query.now_ms))
         };
         let taken = if options.for_peer {
@@ -217,12 +235,12 @@ impl Router {
         } else {
             cell.claim(&query, quote.revision, awaits_allowance)?
         };
-        let method = if options.measured {
+        let method = if options.measures_lift {
             feature::lift_method(self.feature_level(), options.hold_out_share, taken.number, taken.sequence)
         } else {
             Method::default()
         };
-        if options.measured {
+        if options.measures_lift {
             let claimed = Outcome {
                 campaign: cell.key,
                 incarnation: cell.incarnation,
@@ -232,6 +250,7 @@ impl Router {
                 listener: quote.listener,
                 hold_out: options.hold_out,
                 measured: true,
+                has_history: query.history.is_some(),
                 measures_late: method.measures_late(),
                 hold_out_ppm: method.hold_out_ppm(),
                 track: track & TRACK_MASK,
@@ -241,36 +260,42 @@ impl Router {
                 issued_s: u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX),
                 ..Outcome::default()
             };
-            self.collector.post(shard.id, claimed, Instant::now() + POST_TIMEOUT);
+            self.collector.post(cell.shard.id, claimed);
         }
         let origin = Origin {
             surface,
             arm,
             track,
             hold_out: options.hold_out,
-            measured: options.measured,
+            measured: options.measures_lift,
             method,
             ..Origin::default()
         };
-        Ok((self.mint(&query, &cell, taken, origin, options.hold_ms), String::from(&*cell.view().settings.name)))
+        let token = self.mint(&query, cell, taken, origin, options.hold_ms);
+        let now_ms = query.now_ms;
+        claim.history.iter_mut().for_each(|history| history.add(cell.key, now_ms));
+        Ok(token)
     }
 
     /// Has another node make one attempt for each of these quotes.
     async fn claim_at<'a>(
         &self,
         node: NodeId,
-        request: &v1::ClaimRequest,
+        claim: &Claim<'_>,
         quotes: Vec<Open<'a>>,
         deadline: Instant,
     ) -> Vec<(Open<'a>, Result<Claimed, ClaimRefused>)> {
         let signed =
-            |(position, quote): &Open| request.quotes.get(*position).cloned().unwrap_or_else(|| self.sign(quote));
+            |(position, quote): &Open| claim.signed.get(*position).cloned().unwrap_or_else(|| self.sign(quote));
+        let ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, .. } = claim.options;
+        let campaigns = quotes.iter().map(|(_, quote)| quote.campaign);
         let mut call = peer::TakeRequest {
             quotes: quotes.iter().map(signed).collect(),
-            hold_out: request.hold_out,
-            measures_lift: request.measures_lift || request.hold_out_share > 0.0,
-            hold_out_share: request.hold_out_share,
-            hold_ms: request.hold_ms,
+            hold_out,
+            measures_lift,
+            hold_out_share,
+            hold_ms,
+            history: claim.history.as_ref().map(|history| history_for_peer(history, campaigns)),
             ..peer::TakeRequest::default()
         };
         let carried =
@@ -293,24 +318,9 @@ impl Router {
     }
 }
 
-/// The result of an attempt, or `None` if another attempt may succeed.
-fn decided(quote: &Quote, options: ClaimOptions, attempt: Result<Claimed, ClaimRefused>) -> Option<v1::ClaimResult> {
-    let (token, campaign) = match attempt {
-        Ok(claimed) => claimed,
-        Err(ClaimRefused::Final(status)) => return Some(refused(status)),
-        Err(ClaimRefused::NotYet) => return None,
-    };
-    let placement = v1::Placement {
-        track_id: quote.track_id.into(),
-        campaign,
-        score: quote.score.into(),
-        placement_id: token.placement_id(),
-        token: token.bytes,
-        expires_ms: token.expires_ms,
-        price_micros: token.price_micros,
-        hold_out: options.hold_out,
-    };
-    Some(v1::ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), detail: String::new() })
+fn placed(quote: &Quote, hold_out: bool, (token, campaign): Claimed) -> v1::ClaimResult {
+    let placement = token.into_placement(quote.track_id, campaign, quote.score.into(), hold_out);
+    v1::ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), detail: String::new() }
 }
 
 fn refused(status: ClaimStatus) -> v1::ClaimResult {

@@ -2,11 +2,12 @@
 
 use std::iter::repeat;
 
+use andante_actor::cell::ScoreQuery;
 use andante_api::CANDIDATES_MAX;
 use andante_campaign::{score::Intent, token::Origin};
 use tonic::Status;
 
-use super::mint::Token;
+use super::history::history_from_peer;
 use crate::{
     exchange::{Carried, SHARED_REQUESTS_MAX},
     peer::v1,
@@ -41,16 +42,23 @@ impl Router {
         let query = self.score_query(request.listener, request.surface, &request.market, Intent::Slots);
         let surface = request.surface_number as u16;
         let arm = request.arm as u16;
-        let take = |(campaign, track): (&u64, u64)| {
-            let shard = self.topology.shards.get(self.topology.host.shard_of(*campaign));
-            let cell = shard.filter(|shard| shard.hosts_actors()).and_then(|shard| shard.cell(*campaign));
-            let cell = cell.filter(|cell| cell.inbox().admits_take(query.now_ms));
+        let mut history = history_from_peer(request);
+        let mut take = |campaign: u64, track: u64| {
+            let shard = self.topology.shards.get(self.topology.host.shard_of(campaign))?;
+            let cell = shard.cell(campaign).filter(|_| shard.hosts_actors())?;
             let origin = Origin { surface, arm, track, ..Origin::default() };
-            let token = cell.and_then(|cell| self.take_token(&query, &cell, origin, request.hold_ms).ok());
-            token.map(Token::for_peer).unwrap_or_default()
+            let counted = ScoreQuery { history: history.as_ref(), ..query };
+            let token = self.mint_slot(&counted, &cell, cell.take_for_peer(&counted)?, origin, request.hold_ms).ok()?;
+            history.iter_mut().for_each(|history| history.add(campaign, query.now_ms));
+            Some(token.for_peer())
         };
         // Nodes before feature level 4 send no tracks.
         let tracks = request.tracks.iter().copied().chain(repeat(0));
-        request.campaigns.iter().zip(tracks).map(take).collect()
+        request
+            .campaigns
+            .iter()
+            .zip(tracks)
+            .map(|(campaign, track)| take(*campaign, track).unwrap_or_default())
+            .collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Turns a take into a signed token.
 
 use andante_actor::cell::{Cell, ScoreQuery, TakeRefused, Taken};
-use andante_api::placement_id;
+use andante_api::{placement_id, v1};
 use andante_base::feature;
 use andante_campaign::token::{Origin, TokenDetails, TokenFields};
 
@@ -16,9 +16,12 @@ pub(crate) struct Token {
 }
 
 impl Token {
-    /// The id of its placement.
-    pub(crate) fn placement_id(&self) -> String {
-        placement_id::of_token(&self.bytes).unwrap_or_default()
+    /// The placement that a caller gets.
+    pub(crate) fn into_placement(self, track_id: &str, campaign: String, score: f64, hold_out: bool) -> v1::Placement {
+        let Self { bytes: token, expires_ms, price_micros } = self;
+        let placement_id = placement_id::of_token(&token).unwrap_or_default();
+        let track_id = track_id.into();
+        v1::Placement { track_id, campaign, score, token, expires_ms, price_micros, hold_out, placement_id }
     }
 
     /// The token in another node's answer, if it has one.
@@ -43,7 +46,8 @@ impl Router {
         let level = self.feature_level();
         let details = if origin.hold_out || level >= feature::OFFERS {
             let issued_s = u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX);
-            let origin = Origin { market: query.market, issued_s, own_hold: hold_ms > 0, ..origin };
+            let has_history = query.history.is_some();
+            let origin = Origin { market: query.market, issued_s, own_hold: hold_ms > 0, has_history, ..origin };
             if level >= feature::PRIVACY { TokenDetails::V3(origin) } else { TokenDetails::V2(origin) }
         } else {
             TokenDetails::V1 { surface: query.surface as u16, expiry_ms: expires_ms }
@@ -65,15 +69,15 @@ impl Router {
         Token { bytes, expires_ms, price_micros }
     }
 
-    /// Takes one token from a cell of this node. A refusal is counted, unless the leader may still have a token.
-    pub(crate) fn take_token(
+    /// Mints the token of a slot, and counts a refusal unless the leader may still have a token.
+    pub(crate) fn mint_slot(
         &self,
         query: &ScoreQuery,
         cell: &Cell,
+        taken: Result<Taken, TakeRefused>,
         origin: Origin,
         hold_ms: u64,
     ) -> Result<Token, TakeRefused> {
-        let taken = cell.take(query);
         if taken.is_err_and(|refused| refused != TakeRefused::AtLeader) {
             self.topology.metrics.takes_refused.inc();
         }

@@ -2,11 +2,14 @@
 
 mod claim;
 mod for_peers;
+mod history;
 mod log_records;
 mod mint;
 mod quotes;
 
 pub(crate) use self::{
+    claim::{Claim, ClaimOptions},
+    history::history_for_peer,
     log_records::{offer_id, placement_id},
     mint::Token,
 };

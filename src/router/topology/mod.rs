@@ -16,7 +16,10 @@ mod watch;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use andante_actor::{cell::LocalShard, shard::Shard};
+use andante_actor::{
+    cell::{CapMemory, LocalShard},
+    shard::Shard,
+};
 use andante_base::{clock::NodeClock, metrics::Metrics, records::CatalogLag};
 use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
 use futures::future::join_all;
@@ -78,6 +81,11 @@ impl Topology {
     /// The state that a shard's cells share on this node.
     pub(crate) fn local(&self, shard: ShardId) -> &LocalShard {
         &self.shards.get(shard).expect("the table has every shard").local
+    }
+
+    /// The memory of this node's frequency caps.
+    pub fn cap_memory(&self) -> &CapMemory {
+        self.local(ShardId(0)).cap_memory()
     }
 
     /// The shard's leader, if it is known and is another node.

@@ -20,7 +20,7 @@ use std::{
 
 use andante_actor::{
     Executor, TimerQueue,
-    cell::{Cell, CellSettings, ClaimRefused, LocalShard, ScoreQuery, TakeRefused, Taken},
+    cell::{Cell, CellSettings, ClaimRefused, FrequencyCap, LocalShard, ScoreQuery, TakeRefused, Taken},
 };
 use andante_base::{
     calendar,
@@ -90,6 +90,7 @@ pub(super) struct Placed {
     pub(super) surface: u32,
     pub(super) issued_ms: u64,
     pub(super) listener: u64,
+    pub(super) has_history: bool,
 }
 
 /// An outcome that a caller will report.
@@ -104,6 +105,7 @@ struct PendingOutcome {
     fate: Fate,
     issued_ms: u64,
     listener: u64,
+    has_history: bool,
 }
 
 impl Cluster {
@@ -267,9 +269,7 @@ impl Cluster {
     /// Takes a token for a request that came to this node. Like the router, it asks the leader if the node has none.
     pub(super) fn take(&mut self, node: usize, campaign: usize, query: &ScoreQuery) -> Option<Taken> {
         match self.cell(node, campaign).take(query) {
-            Err(TakeRefused::AtLeader) => self.ask_leader(node, campaign, |cell, _| {
-                cell.inbox().admits_take(query.now_ms).then(|| cell.take(query).ok()).flatten()
-            }),
+            Err(TakeRefused::AtLeader) => self.ask_leader(node, campaign, |cell, _| cell.take_for_peer(query)?.ok()),
             taken => taken.ok(),
         }
     }
@@ -308,7 +308,15 @@ impl Cluster {
 
     /// Has a caller report the outcome of a placement at `due_ms`.
     pub(super) fn report_at(&mut self, due_ms: u64, placed: Placed, fate: Fate) {
-        let Placed { campaign, token: Taken { number, sequence, .. }, track, surface, issued_ms, listener } = placed;
+        let Placed {
+            campaign,
+            token: Taken { number, sequence, .. },
+            track,
+            surface,
+            issued_ms,
+            listener,
+            has_history,
+        } = placed;
         self.outcomes.push(Reverse(PendingOutcome {
             due_ms,
             campaign,
@@ -319,6 +327,7 @@ impl Cluster {
             fate,
             issued_ms,
             listener,
+            has_history,
         }));
     }
 
@@ -419,18 +428,12 @@ impl Cluster {
 
     /// Tells the frequency caps what the latest command has changed.
     fn update_frequency_caps(&self) {
-        let effects = self.book.last_effects();
-        let state = |key: u64| self.book.campaign(key).expect("campaigns stay");
         for node in self.by_replica().0 {
-            let cap = |key: u64| node.cells[self.positions[&key]].frequency_cap();
-            for it in &effects.reported {
-                cap(it.key).reported((it.number, it.sequence), it.heard.map(|page| (&state(it.key).heard, page)));
-            }
-            for effect in &effects.events {
-                match *effect {
-                    Effect::Closed { key, number, .. } => cap(key).allowance_closed(number),
-                    Effect::ListenersForgotten { key, .. } => cap(key).follow_book(state(key)),
-                    _ => {}
+            let cell = |key: u64| &node.cells[self.positions[&key]];
+            FrequencyCap::follow_command(&self.book, |key| Some(cell(key).clone()));
+            for effect in &self.book.last_effects().events {
+                if let Effect::Closed { key, .. } = *effect {
+                    while cell(key).frequency_cap().forget_lapsed(self.now_ms) {}
                 }
             }
         }
@@ -449,6 +452,7 @@ impl Cluster {
                 fate,
                 issued_ms,
                 listener,
+                has_history,
                 ..
             })) = self.outcomes.pop()
         {
@@ -464,6 +468,7 @@ impl Cluster {
                 track: track & TRACK_MASK,
                 surface,
                 listener: if self.state(campaign).spec.frequency_cap > 0 { listener } else { 0 },
+                has_history,
                 // Only the late window needs the exact time.
                 issued_s: if self.state(campaign).spec.late_window_ms > 0 { (issued_ms / 1_000) as u32 } else { 0 },
                 ..Outcome::default()

@@ -43,13 +43,13 @@ pub(super) fn play(world: &World, cluster: &mut Cluster, campaign: usize) {
         let fate = world.usual_fate(number, Candidate { track: 0, relevance: 1.0, stream_chance: 1.0 });
         if let Some((token, fate)) = token.zip(fate) {
             let fate = usual.disturb(world.options.seed, placed_ms, 0, fate);
-            let placed = Placed { listener: 0, campaign, token, track: 0, surface: 0, issued_ms };
+            let placed = Placed { listener: 0, has_history: false, campaign, token, track: 0, surface: 0, issued_ms };
             cluster.report_at(issued_ms + fate.delay_ms, placed, fate);
         }
     }
 }
 
-fn query(now_ms: u64) -> ScoreQuery {
+fn query(now_ms: u64) -> ScoreQuery<'static> {
     ScoreQuery {
         now_ms,
         monotonic_ms: now_ms,
@@ -58,6 +58,7 @@ fn query(now_ms: u64) -> ScoreQuery {
         market: *b"GB",
         intent: Intent::Offers,
         typical_relevance: 1.0,
+        history: None,
         skip_margin: 1.0,
         opt_ins: OptInAccess::NoSlate,
         seed: 0,

@@ -14,6 +14,7 @@
 //!   promotion, and with the `optimum`. `sweep` compares several limits on listener cost.
 
 mod allocation;
+mod auction;
 mod cluster;
 mod history;
 mod live;
@@ -115,6 +116,8 @@ pub struct Options {
     pub daily_cap: Option<f64>,
     /// The daily frequency cap of the campaigns that have none of their own, or 0.
     pub frequency_cap: u32,
+    /// Whether each request to an offline cluster carries its listener's history.
+    pub sends_history: bool,
     /// The share of the plays that are reported late, after two days on average. If it is above 0, the campaigns have the
     /// longest late window.
     pub late: f64,
@@ -173,6 +176,7 @@ impl Default for Options {
             demand: 1.0,
             daily_cap: None,
             frequency_cap: 0,
+            sends_history: false,
             late: 0.0,
             report_after_ms: None,
             listener_scale: 1.0,

@@ -6,24 +6,27 @@ use std::{
 };
 
 use andante_actor::{
-    auction::{Auction, AuctionRequest, Awarded},
-    cell::{BidContext, Cell, ClaimRefused, OptInAccess, PricedScore, ScoreQuery, Taken, WaitingClaim},
+    auction::{Auction, Refused},
+    cell::{BidContext, ClaimRefused, OptInAccess, PricedScore, ScoreQuery, Taken, WaitingClaim},
 };
+use andante_api::v1::ClaimStatus;
 use andante_campaign::{
     explain::LostReason,
-    guardrails::max_placements,
+    guardrails::{History, max_placements},
     listener_cost::{CostMeter, Limits, Usage},
     markets::typical_shape,
     merge::{Bid, Selection, chance},
+    proto::Kind,
     relevance::SourceScale,
     score::Intent,
-    slate::{Contest, Organic},
+    slate::Organic,
     token::surface_hash,
     traffic::HOUR_MS,
 };
 
 use super::{
     OptIns, Options, Report, SLOTS, START_MS, Situation,
+    auction::{Field, SlateAuction},
     cluster::{Cluster, Placed},
     history,
     record::{Placement, Record},
@@ -60,6 +63,8 @@ struct Market<'a> {
     /// By node, surface and ranking model.
     sources: BTreeMap<[usize; 3], Source>,
     record: Record<'a>,
+    /// The promotions that the rankers have stored, by listener.
+    histories: BTreeMap<usize, History>,
     /// The slates whose claims are not all decided, and the time of the next attempt.
     waiting: Vec<Draft>,
     retry_ms: u64,
@@ -83,7 +88,9 @@ struct Draft {
     visit: Visit,
     node: usize,
     source: [usize; 3],
-    query: ScoreQuery,
+    query: ScoreQuery<'static>,
+    /// The listener's history with the placements so far, if the request carries it.
+    history: Option<History>,
     /// The relevance that has the value 1 in the record.
     unit: f64,
     /// The offers that are still to be claimed, and their places in the lines of their cells. An offer names its campaign
@@ -93,8 +100,14 @@ struct Draft {
     offered: Option<(usize, f64)>,
     /// The placements so far, each with its token and its time.
     placed: Vec<(Bid, Taken, u64)>,
-    /// The contest, if the request had a slate length.
-    contest: Option<Contest>,
+    /// The auction, if the request had a slate length.
+    auction: Option<SlateAuction>,
+}
+
+impl Draft {
+    fn query_at(&self, now_ms: u64) -> ScoreQuery<'_> {
+        ScoreQuery { now_ms, monotonic_ms: now_ms, history: self.history.as_ref(), ..self.query }
+    }
 }
 
 impl<'a> Market<'a> {
@@ -116,6 +129,7 @@ impl<'a> Market<'a> {
             cluster,
             sources: BTreeMap::new(),
             record: Record::new(world),
+            histories: BTreeMap::new(),
             waiting: Vec::new(),
             retry_ms: 0,
             opt_in_costs: 0.0,
@@ -202,6 +216,13 @@ impl<'a> Market<'a> {
                 }
                 return self.waiting.push(draft);
             }
+            if !self.has_selective_rankers() {
+                if self.contest_again(&mut draft) {
+                    continue;
+                }
+                self.measure(&mut draft);
+                self.release_surplus(&mut draft, now_ms);
+            }
             let slate = self.finish(&draft);
             let Draft { visit, source, offered, .. } = draft;
             if let Some((offers, offered_cost)) = offered {
@@ -233,6 +254,7 @@ impl<'a> Market<'a> {
             now_ms: request.now_ms,
             monotonic_ms: request.now_ms,
             listener: chance(request.listener as u64, LISTENER),
+            history: None,
             surface: surface_hash(&self.world.surfaces[request.surface]),
             market: request.market,
             intent: if self.options.slots { Intent::Slots } else { Intent::Offers },
@@ -244,7 +266,10 @@ impl<'a> Market<'a> {
         let unit = self.record.unit(request, query.typical_relevance);
         let withholds_length = self.options.situation.is_some_and(|of| of.withholds_length(self.options.seed, request));
         let (claims, placed) = Default::default();
-        let mut draft = Draft { visit, node, source, query, unit, claims, offered: None, placed, contest: None };
+        let stored = || self.histories.get(&request.listener).cloned().unwrap_or_default();
+        let history = self.options.sends_history.then(stored);
+        let mut draft =
+            Draft { visit, node, source, query, history, unit, claims, offered: None, placed, auction: None };
         if self.world.slate_rule().length > 0 && !withholds_length {
             self.score_with_length(&mut draft);
         } else {
@@ -268,58 +293,104 @@ impl<'a> Market<'a> {
         let mut auction = Auction::new(&organic, meter.ceiling(limits), self.options.protects_rivals);
         auction.passes_out_of_reach = true;
         draft.query.opt_ins = meter.opt_in_terms().into();
-        let awarded = self.hold(&mut auction, draft, &organic, &relevances);
-        let by_position = |offer: &Bid| Bid { campaign: self.cluster.position(offer.campaign) as u64, ..*offer };
-        let mut played: Vec<Bid> = awarded.contest.winners.iter().map(by_position).collect();
-        if self.options.slots {
-            played.retain(|offer| self.take(draft, offer));
-        } else {
-            played.iter().for_each(|offer| self.cluster.cell(node, offer.campaign as usize).traffic().offered());
-            let is_used =
-                |offer: &&Bid| !self.options.situation.is_some_and(|of| of.rejects(draft.query.seed, offer.candidate));
-            draft.claims.extend(played.iter().filter(is_used).map(|offer| (*offer, None)));
+        let cells = |candidate: &Candidate| {
+            self.world.bidders(candidate.track).map(|campaign| self.cluster.cell(node, campaign).clone()).collect()
+        };
+        let field = Field {
+            tracks: request
+                .candidates
+                .iter()
+                .map(|candidate| self.world.track_keys[candidate.track as usize])
+                .collect(),
+            cells: request.candidates.iter().map(cells).collect(),
+            room: if self.options.slots { organic.length().min(SLOTS as usize) } else { organic.length() },
+            organic,
+            relevances,
+        };
+        let auction = SlateAuction::open(auction, field, &draft.query_at(draft.query.now_ms));
+        let winners = auction.winners().to_vec();
+        draft.auction = Some(auction);
+        if !self.has_selective_rankers() {
+            return self.ask_for_tokens(draft, &winners);
         }
-        let mut cost = auction.cost(&awarded, &relevances, &played);
+        self.measure(draft);
+        for offer in winners.iter().map(|winner| self.by_position(winner)) {
+            self.cluster.cell(node, offer.campaign as usize).traffic().offered();
+            if !Situation::SelectiveRankers.rejects(draft.query.seed, offer.candidate) {
+                draft.claims.push((offer, None));
+            }
+        }
+    }
+
+    /// Whether the rankers choose among offers. Otherwise a node finishes each slate whose length it knows.
+    fn has_selective_rankers(&self) -> bool {
+        self.options.situation == Some(Situation::SelectiveRankers) && !self.options.slots
+    }
+
+    /// The same bid, with the position of its campaign instead of its key.
+    fn by_position(&self, bid: &Bid) -> Bid {
+        Bid { campaign: self.cluster.position(bid.campaign) as u64, ..*bid }
+    }
+
+    /// Takes the tokens of slots at once, and begins the claims of a finished slate.
+    fn ask_for_tokens(&mut self, draft: &mut Draft, winners: &[Bid]) {
+        for winner in winners {
+            let bid = self.by_position(winner);
+            if !self.options.slots {
+                self.cluster.cell(draft.node, bid.campaign as usize).traffic().won();
+                draft.claims.push((bid, None));
+            } else if !self.take(draft, &bid) {
+                let refused = Refused { campaign: winner.campaign, is_capped: false };
+                draft.auction.iter_mut().for_each(|auction| auction.refused.push(refused));
+            }
+        }
+    }
+
+    /// Gives the next best bids their turn if a winner was refused. Returns whether there are any.
+    fn contest_again(&mut self, draft: &mut Draft) -> bool {
+        let Some(mut auction) = draft.auction.take() else { return false };
+        let has_token = |bid: &Bid| draft.placed.iter().any(|(placed, ..)| placed.is_for_same(&self.by_position(bid)));
+        let winners = auction.next_winners(&draft.query, has_token);
+        draft.auction = Some(auction);
+        self.ask_for_tokens(draft, &winners);
+        !winners.is_empty()
+    }
+
+    /// Concludes the auction, and gives its slate to the node's meter.
+    fn measure(&mut self, draft: &mut Draft) {
+        let Some(auction) = &mut draft.auction else { return };
+        let mut cost = auction.conclude(&draft.query);
+        let reports_usage = self.has_selective_rankers();
         let source = self.sources.entry(draft.source).or_default();
-        if self.options.situation == Some(Situation::SelectiveRankers) && !self.options.slots {
+        if reports_usage {
             cost.usage = Some(std::mem::take(&mut source.usage));
-            draft.offered = Some((played.len(), cost.cost));
+            draft.offered = Some((auction.winners().len(), cost.cost));
         }
         self.opt_in_costs += cost.opt_ins.cost;
         self.measured = (self.measured.0 + 1, self.measured.1 + source.meter.observe(cost, draft.query.monotonic_ms));
-        draft.contest = Some(awarded.contest);
     }
 
-    /// Holds an auction among the cells of the draft's node. The result's offers name their campaigns by key.
-    fn hold(&self, auction: &mut Auction, draft: &Draft, organic: &Organic, relevances: &[f64]) -> Awarded {
-        let query = &draft.query;
-        let mut tracks = Vec::new();
-        let mut cells: Vec<Vec<&Arc<Cell>>> = Vec::new();
-        let mut offers = Vec::new();
-        for (position, candidate) in (0..).zip(&draft.visit.request.candidates) {
-            let track = self.world.track_keys[candidate.track as usize];
-            let relevance = relevances[position as usize];
-            tracks.push(track);
-            cells.push(self.world.bidders(candidate.track).map(|at| self.cluster.cell(draft.node, at)).collect());
-            for (entry, cell) in (0..).zip(&cells[position as usize]) {
-                if organic.contains(position, relevance) {
-                    cell.pass_organic(query, track, false);
-                } else if let Ok(offer) = auction.bid(query, cell, (position, entry), (track, relevance), false) {
-                    offers.extend(offer);
-                }
-            }
+    /// Releases the tokens of winners that have lost a later contest.
+    fn release_surplus(&mut self, draft: &mut Draft, now_ms: u64) {
+        let Some(auction) = &draft.auction else { return };
+        let has_lost = |bid: &Bid| !auction.winners().iter().any(|winner| self.by_position(winner).is_for_same(bid));
+        let surplus: Vec<_> = draft.placed.extract_if(.., |(bid, ..)| has_lost(bid)).collect();
+        for placed in surplus {
+            self.cluster.report_at(now_ms, self.token_of(draft, placed), Fate::UNHEARD);
         }
-        let room = if self.options.slots { organic.length().min(SLOTS as usize) } else { organic.length() };
-        let request = AuctionRequest {
-            query,
-            organic,
-            tracks: &tracks,
-            relevances,
-            is_barred: &|_, _| false,
-            is_dry_run: false,
-            explains: false,
-        };
-        auction.award(&request, |candidate| &cells[candidate as usize], &offers, room)
+    }
+
+    fn token_of(&self, draft: &Draft, (bid, token, issued_ms): (Bid, Taken, u64)) -> Placed {
+        let request = &draft.visit.request;
+        Placed {
+            campaign: bid.campaign as usize,
+            token,
+            track: self.world.track_keys[request.candidates[bid.candidate as usize].track as usize],
+            surface: request.surface as u32,
+            issued_ms,
+            listener: draft.query.listener,
+            has_history: draft.history.is_some(),
+        }
     }
 
     fn score_without_length(&mut self, draft: &mut Draft) {
@@ -329,7 +400,7 @@ impl<'a> Market<'a> {
         let ceiling = self.sources.entry(draft.source).or_default().meter.ceiling(limits);
         let cutoff = limits.map_or(0.0, |_| request.cutoff(self.world.slate_length()));
         let context = BidContext { cutoff, ceiling, ..BidContext::OPEN };
-        let offers = self.offers(node, request, &draft.query, context);
+        let offers = self.offers(node, request, &draft.query_at(draft.query.now_ms), context);
         let candidates = request.candidates.len();
         let mut selection;
         if self.options.slots {
@@ -366,23 +437,37 @@ impl<'a> Market<'a> {
 
     /// Fills a slot. Returns whether the campaign had a token.
     fn take(&mut self, draft: &mut Draft, offer: &Bid) -> bool {
-        let token = self.cluster.take(draft.node, offer.campaign as usize, &draft.query);
-        draft.placed.extend(token.map(|token| (*offer, token, draft.query.now_ms)));
-        token.is_some()
+        let now_ms = draft.query.now_ms;
+        let token = self.cluster.take(draft.node, offer.campaign as usize, &draft.query_at(now_ms));
+        token.inspect(|token| self.place(draft, (*offer, *token, now_ms))).is_some()
     }
 
-    /// Makes one attempt to claim an offer.
+    fn place(&self, draft: &mut Draft, placed @ (bid, _, at_ms): (Bid, Taken, u64)) {
+        let key = self.cluster.cell(draft.node, bid.campaign as usize).key;
+        draft.history.iter_mut().for_each(|history| history.add(key, at_ms));
+        draft.placed.push(placed);
+    }
+
+    /// Makes one attempt to claim an offer, or a winner of a finished slate.
     fn claim(&mut self, draft: &mut Draft, offer: Bid, now_ms: u64) {
-        let query = ScoreQuery { now_ms, monotonic_ms: now_ms, ..draft.query };
-        let campaign = offer.campaign as usize;
-        match self.cluster.claim(draft.node, campaign, &query) {
-            Ok(token) => draft.placed.push((offer, token, now_ms)),
-            Err(ClaimRefused::Final(_)) => {}
-            Err(ClaimRefused::NotYet) if now_ms >= draft.query.now_ms + CLAIM_DEADLINE_MS => {
-                self.cluster.cell(draft.node, campaign).claim_timed_out(now_ms);
+        let cell = self.cluster.cell(draft.node, offer.campaign as usize).clone();
+        let refusal = match self.cluster.claim(draft.node, offer.campaign as usize, &draft.query_at(now_ms)) {
+            Ok(token) => {
+                self.place(draft, (offer, token, now_ms));
+                None
             }
-            Err(ClaimRefused::NotYet) => {
-                draft.claims.push((offer, Some(WaitingClaim::new(self.cluster.cell(draft.node, campaign).clone()))));
+            Err(ClaimRefused::Final(status)) => Some(status),
+            Err(ClaimRefused::NotYet) if now_ms >= draft.query.now_ms + CLAIM_DEADLINE_MS => {
+                cell.claim_timed_out(now_ms);
+                Some(ClaimStatus::Unavailable)
+            }
+            Err(ClaimRefused::NotYet) => return draft.claims.push((offer, Some(WaitingClaim::new(cell)))),
+        };
+        if let Some(auction) = draft.auction.as_mut().filter(|_| !self.has_selective_rankers()) {
+            let is_capped = refusal == Some(ClaimStatus::FrequencyCap);
+            auction.refused.extend(refusal.map(|_| Refused { campaign: cell.key, is_capped }));
+            if !is_capped {
+                cell.traffic().offered_in_slate();
             }
         }
     }
@@ -393,8 +478,8 @@ impl<'a> Market<'a> {
         let played: Vec<Bid> = draft.placed.iter().map(|(offer, ..)| *offer).collect();
         // The caller plays a slot's track whatever its score.
         let boost = |offer: &Bid| (offer.candidate, if self.options.slots { f64::INFINITY } else { offer.score });
-        let tracks = match &draft.contest {
-            Some(contest) => contest.slate(&request.relevances().collect::<Vec<f64>>(), &played),
+        let tracks = match &draft.auction {
+            Some(auction) => auction.slate(&played),
             None => request.slate(self.world.slate_length(), played.iter().map(boost)),
         };
         let mut paid = Vec::new();
@@ -412,12 +497,12 @@ impl<'a> Market<'a> {
                 self.record.placement(campaign, Placement { at_ms, value, price_micros: token.price_micros, fate });
                 paid.push((offer.candidate, campaign));
             }
+            if draft.history.is_some() && fate.is_none_or(|fate| fate.kind != Kind::NotUsed) {
+                let key = self.cluster.cell(draft.node, campaign).key;
+                self.histories.entry(request.listener).or_default().add(key, at_ms);
+            }
             if let Some(fate) = fate.filter(|fate| fate.delay_ms != Fate::LOST_MS) {
-                let track = self.world.track_keys[candidate.track as usize];
-                let surface = request.surface as u32;
-                let placed =
-                    Placed { campaign, token, track, surface, issued_ms: at_ms, listener: draft.query.listener };
-                self.cluster.report_at(at_ms + fate.delay_ms, placed, fate);
+                self.cluster.report_at(at_ms + fate.delay_ms, self.token_of(draft, (offer, token, at_ms)), fate);
             }
         }
         Slate { tracks, paid }

@@ -407,8 +407,12 @@ impl World {
     /// What callers tell the cluster about their slates.
     pub(super) fn slate_rule(&self) -> SlateRule {
         let Options { slate_length, withholds_length, organic_depth, .. } = self.options;
-        let rule =
-            |length: u32| SlateRule { length: length as usize, cutoff: 0.0, organic_depth: organic_depth as usize };
+        let rule = |length: u32| SlateRule {
+            length: length as usize,
+            cutoff: 0.0,
+            organic_depth: organic_depth as usize,
+            is_own: false,
+        };
         slate_length.filter(|_| !withholds_length).map(rule).unwrap_or_default()
     }
 

@@ -10,6 +10,7 @@ const ADVISORY: [&str; 13] = [
     "auto_balance",
     "bars",
     "compute_digests",
+    "forget_placements",
     "measure_tables",
     "month_closing",
     "opt_in_terms",

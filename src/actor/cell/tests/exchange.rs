@@ -36,7 +36,7 @@ impl Pair {
         Moment { now_ms: self.now_ms, monotonic_ms: self.now_ms }
     }
 
-    fn query(&self, intent: Intent) -> ScoreQuery {
+    fn query(&self, intent: Intent) -> ScoreQuery<'static> {
         ScoreQuery { now_ms: self.now_ms, intent, ..query(self.now_ms) }
     }
 

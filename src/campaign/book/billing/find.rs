@@ -66,6 +66,14 @@ pub(super) enum Missing {
     Sequence,
 }
 
+/// Whether a token's allowance has closed, and the book knows of no play for it.
+pub(super) fn is_silent_after_closing(found: &Result<Token, Missing>) -> bool {
+    match found {
+        Ok(token) => token.fate == Fate::Unused && !matches!(token.place, Place::Open(_)),
+        Err(missing) => matches!(missing, Missing::Forgotten),
+    }
+}
+
 impl Book {
     #[inline]
     pub(super) fn find(&self, outcome: &Outcome) -> Result<Token, Missing> {

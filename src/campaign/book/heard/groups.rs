@@ -30,7 +30,7 @@ const STEPS_PER_WINDOW: u64 = 16;
 const STEP_MIN_MS: u64 = 1_000;
 
 /// The most placements of a campaign per listener and sliding window.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FrequencyLimit {
     /// Placements; 0: no limit.
     pub cap: u32,

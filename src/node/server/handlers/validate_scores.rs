@@ -1,10 +1,12 @@
 //! Checks score requests, claims and reports of outcomes, and names each invalid field.
 
+use std::ops::Range;
+
 use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, QUOTES_MAX, v1};
 use andante_base::words;
 use andante_campaign::{
-    limits::{HOLD_MAX_MS, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX, TRACK_BYTES_MAX},
-    spec::{is_market_code, is_surface},
+    limits::{HOLD_MAX_MS, NAME_BYTES_MAX, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX, TRACK_BYTES_MAX},
+    spec::{is_market_code, is_name, is_surface},
 };
 use andante_router::{ScoreCall, SlateCall};
 use andante_rules::validate::Violations;
@@ -18,6 +20,8 @@ const MODEL_BYTES_MAX: usize = 64;
 const SALT_BYTES_MAX: usize = 256;
 /// Shortest hold time of a request; a campaign's own limit is higher.
 const REQUEST_HOLD_MIN_MS: u64 = 1_000;
+/// The times that a history may have. They exclude today's time in seconds and in microseconds.
+const HISTORY_TIMES_MS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 
 /// Checks a score request. Allocates nothing if it is valid.
 pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
@@ -33,7 +37,40 @@ pub(crate) fn build_slate(call: &SlateCall) -> Result<(), Vec<FieldViolation>> {
     bad.bytes("hold_out_salt", &call.hold_out_salt, 0, SALT_BYTES_MAX);
     let why = "must be above 0 if a listener is held out. Send it for both groups";
     bad.check(call.hold_out != Some(true) || call.hold_out_share != 0.0, || "hold_out_share".into(), || why.into());
+    check_pins(&mut bad, call);
     bad.finish()
+}
+
+fn check_pins(bad: &mut Violations, call: &SlateCall) {
+    let count = call.pinned_track_ids.len();
+    let why = "needs `own_slate`, because a sorted slate has no fixed positions";
+    bad.check(count == 0 || call.own_slate, || "pinned_track_ids".into(), || why.into());
+    let why = || format!("must have at most {CANDIDATES_MAX} tracks, and not {count}");
+    bad.check(count <= CANDIDATES_MAX, || "pinned_track_ids".into(), why);
+    if let Some(i) = call.pinned_positions().take(CANDIDATES_MAX).position(|position| position.is_none()) {
+        let length = call.score.fields.slate_length;
+        let why = || format!("must be in your slate, which is the first {length} candidates");
+        bad.check(false, || format!("pinned_track_ids[{i}]"), why);
+    }
+}
+
+/// Checks a history, and names only its first invalid entry. A time in another unit would silently disable a cap.
+fn check_history(bad: &mut Violations, history: Option<&v1::PromotionHistory>) {
+    let Some(v1::PromotionHistory { campaigns, times_ms }) = history else { return };
+    let why = || format!("must have as many entries as `campaigns` ({}), but has {}", campaigns.len(), times_ms.len());
+    bad.check(campaigns.len() == times_ms.len(), || "history.times_ms".into(), why);
+    if let Some(i) = campaigns.iter().position(|name| !is_name(name)) {
+        let why = || {
+            format!(
+                "must be the `campaign` of a placement, with 1 to {NAME_BYTES_MAX} lowercase letters, digits, dots, underscores or hyphens"
+            )
+        };
+        bad.check(false, || format!("history.campaigns[{i}]"), why);
+    }
+    if let Some(i) = times_ms.iter().position(|time_ms| !HISTORY_TIMES_MS.contains(time_ms)) {
+        let why = || format!("must be a time in UTC milliseconds, such as 1800000000000, but is {}", times_ms[i]);
+        bad.check(false, || format!("history.times_ms[{i}]"), why);
+    }
 }
 
 fn violations(call: &ScoreCall) -> Violations {
@@ -57,6 +94,7 @@ fn violations(call: &ScoreCall) -> Violations {
     bad.check(*arm <= ARM_MAX, || "arm".into(), || format!("must be at most {ARM_MAX}, but is {arm}"));
     let count = check_candidates(&mut bad, call);
     check_slate(&mut bad, &call.fields);
+    check_history(&mut bad, call.fields.history.as_ref());
     let why = "can't be combined with `offers` or `slots`, because a dry run is a preview";
     bad.check(!call.fields.dry_run || (!*offers && *slots == 0), || "dry_run".into(), || why.into());
     if *offers {
@@ -153,6 +191,7 @@ pub(crate) fn claim(request: &v1::ClaimRequest) -> Result<(), Vec<FieldViolation
     );
     check_share(&mut bad, request.hold_out_share);
     check_hold(&mut bad, request.hold_ms);
+    check_history(&mut bad, request.history.as_ref());
     bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.finish()
 }

@@ -71,6 +71,11 @@ impl OwnCondition {
         self.clock.memory_limit_bytes().unwrap_or(0)
     }
 
+    /// That limit, or else the memory of the machine.
+    pub(super) fn usable_memory_bytes(&self) -> Option<u64> {
+        self.clock.usable_memory_bytes()
+    }
+
     fn now(&self, asked: ReadConditionRequest) -> Condition {
         let describe =
             |shard| Some(super::busiest::describe(self.topology.get()?.upgrade()?.shards.get(ShardId(shard))?));

@@ -5,7 +5,7 @@ use andante_base::{finding::Kind, words::counted};
 use andante_status::disk_trend::{DiskTrend, SAMPLE_EVERY};
 use tokio::time::Instant;
 
-use super::sampled::Sampled;
+use super::{caps, sampled::Sampled};
 
 #[derive(Default)]
 pub(super) struct OwnFindings {
@@ -24,6 +24,7 @@ impl OwnFindings {
         let node = topology.me;
         let mut findings = access.findings(clock.agreed_ms());
         findings.extend(management.findings());
+        findings.extend(caps::finding(topology));
         for (task, cause) in host.tasks().restarting() {
             let text = format!("the task {task:?} of node {node} keeps restarting. Please report that it {cause}");
             findings.push(Kind::WorkFails.remark(text, ""));

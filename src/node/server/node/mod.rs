@@ -7,6 +7,7 @@ mod activity;
 mod authority;
 mod backup_schedules;
 mod busiest;
+mod caps;
 mod certificates;
 mod cluster_settings;
 mod condition;

@@ -79,6 +79,7 @@ async fn sample(sampled: Arc<Sampled>) {
         let (authority_revision, certificates) = watch.sample(host, access, metrics, clock.wall_ms());
         let clock_untrusted = !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead());
         let scored = metrics.rpc.count(Method::Score) + metrics.rpc.count(Method::BuildSlate);
+        super::caps::sample(topology, condition.usable_memory_bytes());
         condition.set(Condition {
             findings: findings.sample(&sampled).into_iter().map(Into::into).collect(),
             has_other_data: host.unfit() == Some(Unfit::OtherData),

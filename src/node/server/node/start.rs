@@ -178,6 +178,7 @@ impl Node {
         self.tasks.extend([
             tasks.advisory("record_weeks", self.week_recorder.clone(), WeekRecorder::keep_written),
             tasks.advisory("store_counts", self.router.counters.clone(), Counters::keep_saved),
+            tasks.advisory("forget_placements", self.topology.clone(), super::caps::keep_forgetting),
             keys::start(self.topology.clone(), self.router.clone(), self.rng.clone(), lives),
         ]);
         self.tasks.extend(self.management.start_tasks());

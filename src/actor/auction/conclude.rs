@@ -1,0 +1,125 @@
+//! Counts the final contest of an auction.
+
+use andante_api::v1::DecisionReason;
+use andante_campaign::{listener_cost::SlateCost, merge::Bid, opt_in::OptInSlate, score::Intent, slate::Contest};
+
+use super::{Auction, AuctionRequest, Awarded, contest::have_one_owner};
+use crate::cell::{CAPPED, Cell, SlateBid, Standing};
+
+/// What an auction has shown.
+pub struct Concluded {
+    /// What the surface's meter learns from the slate.
+    pub cost: SlateCost,
+    /// If the request is explained, the bids of this node's cells that did not win.
+    pub losers: Vec<Loser>,
+}
+
+/// A bid that did not win.
+#[derive(Clone, Copy)]
+pub struct Loser {
+    /// The position of its candidate.
+    pub candidate: u32,
+    /// The key of its campaign.
+    pub campaign: u64,
+    /// Why it did not win.
+    pub reason: DecisionReason,
+    /// Its score if it has competed, and otherwise 0.
+    pub score: f64,
+}
+
+impl Auction {
+    /// Tells the cells what their candidates needed in the final contest, and measures the slate in which the `played`
+    /// winners enter.
+    pub fn conclude<'c, C: AsRef<Cell> + 'c>(
+        &mut self,
+        request: &AuctionRequest<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+        awarded: &Awarded,
+        played: &[Bid],
+    ) -> Concluded {
+        let Awarded { contest, protected, withdrawn, beyond_cap } = awarded;
+        let AuctionRequest { query, relevances, is_dry_run, .. } = *request;
+        self.excluded.extend(beyond_cap.iter().map(|&(candidate, campaign)| (candidate, campaign, CAPPED)));
+        if !self.excluded.is_empty() {
+            self.excluded.sort_unstable_by_key(|&(candidate, campaign, _)| (candidate, campaign));
+            for (candidate, entry, bid) in &mut self.cell_bids {
+                let key = (*candidate, cells(*candidate)[*entry as usize].as_ref().key);
+                if let Ok(at) =
+                    self.excluded.binary_search_by_key(&key, |&(candidate, campaign, _)| (candidate, campaign))
+                {
+                    bid.refusal = Some(self.excluded[at].2);
+                }
+            }
+        }
+        let counts = query.intent != Intent::Preview && !is_dry_run;
+        if counts {
+            self.charge_protection(request, &cells, contest, protected);
+            for position in contest.displaced_by_paid() {
+                let track = request.tracks[position as usize];
+                cells(position).iter().for_each(|cell| cell.as_ref().count_displaced(query, track));
+            }
+        }
+        let mut losers = Vec::new();
+        let mut opt_ins = OptInSlate::default();
+        for &(candidate, entry, ref bid) in &self.cell_bids {
+            let cell = cells(candidate)[entry as usize].as_ref();
+            let reason = if bid.is_opt_in() {
+                let lacks_room = contest.winners.len() >= request.room && bid.can_win();
+                let standing = (Standing::of_opt_in(contest, candidate), lacks_room);
+                cell.conclude_opt_in(query, bid, standing, &mut opt_ins, is_dry_run)
+            } else if is_moved_by_opt_in(contest, cells(candidate), candidate, cell) {
+                cell.pass_to_opt_in(query)
+            } else if withdrawn.contains(&cell.key) && bid.can_win() {
+                cell.pass_for_own_track(query)
+            } else {
+                cell.conclude(query, bid, Standing::of(contest, candidate), is_dry_run)
+            };
+            if counts {
+                // The cell may have made its step while the request waited for a token.
+                cell.schedule().wake();
+            }
+            if request.explains && reason != DecisionReason::Promoted {
+                let has_competed = matches!(reason, DecisionReason::Outbid | DecisionReason::NoSlot);
+                let score = if has_competed { bid.score() } else { 0.0 };
+                losers.push(Loser { candidate, campaign: cell.key, reason, score });
+            }
+        }
+        // Other nodes send an opt-in's score but not its boost cap, so the score serves as a lower bound for the cap.
+        opt_ins.boost_cap = self.opt_ins.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
+        let bids = self.cell_bids.iter().map(|(.., bid)| bid);
+        let cost = SlateCost {
+            opt_ins: OptInSlate { cost: contest.opt_in_cost(relevances, played), ..opt_ins },
+            displacement: contest.displacement(played),
+            ..SlateBid::summary(bids, self.context, contest.cost(relevances, played))
+        };
+        Concluded { cost, losers }
+    }
+
+    /// Takes credit from the campaigns that protect tracks. If protection has cost another campaign a play that no higher
+    /// boost can make up for, each track in the way counts. Otherwise only a part of the tracks that it has saved count.
+    fn charge_protection<'c, C: AsRef<Cell> + 'c>(
+        &self,
+        request: &AuctionRequest<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+        contest: &Contest,
+        protected: &[(u32, usize)],
+    ) {
+        let is_shut_out = |(candidate, _, bid): &(u32, u32, SlateBid)| {
+            let standing = Standing::of(contest, *candidate);
+            bid.is_shut_out(standing) && !contest.is_opt_in(*candidate)
+        };
+        let is_harmful = contest.keeps_out() && self.cell_bids.iter().any(is_shut_out);
+        let charged = if is_harmful { contest.contested() } else { contest.outranked() };
+        for (position, _) in request.organic.slate().rev().take(charged) {
+            if let Some((_, entry)) = protected.iter().find(|(candidate, _)| *candidate == position) {
+                cells(position)[*entry].as_ref().spare(request.query, request.tracks[position as usize], is_harmful);
+            }
+        }
+    }
+}
+
+/// Whether an opt-in of a paid campaign's owner has won a candidate. `cells` are those of the candidate.
+fn is_moved_by_opt_in<C: AsRef<Cell>>(contest: &Contest, cells: &[C], candidate: u32, paid: &Cell) -> bool {
+    let winner = contest.winner(candidate).filter(|_| contest.is_opt_in(candidate));
+    winner.is_some_and(|winner| have_one_owner(cells[winner.entry as usize].as_ref(), paid))
+}

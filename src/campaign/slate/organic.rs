@@ -1,0 +1,164 @@
+//! The slate that a listener gets without promotion.
+
+use std::cmp::Reverse;
+
+use andante_machine::mutant;
+
+const MANY_CANDIDATES: usize = 50;
+/// A track that is this many times as relevant as the next one was put first by a rule, and not by a model.
+const PIN_RATIO: f64 = 20.0;
+
+/// What a request says about its slate. A value of 0 means that the request does not say.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct SlateRule {
+    /// The number of tracks that the caller will play.
+    pub length: usize,
+    /// The lowest relevance in the organic slate, from a caller with rules of its own.
+    pub cutoff: f64,
+    /// Candidates down to this rank are not promoted.
+    pub organic_depth: usize,
+    /// Whether the first `length` candidates are the slate, in their order.
+    pub is_own: bool,
+}
+
+/// Sorts candidates by falling value, and equal ones by their position. The clients break ties in the same way.
+pub(super) type Rank = (Reverse<u64>, u32);
+
+/// The bits of numbers from 0 on sort like the numbers. The addition turns -0 into 0.
+pub(super) fn rank(position: u32, value: f64) -> Rank {
+    (Reverse((value + 0.0).to_bits()), position)
+}
+
+pub(super) fn value_of((Reverse(bits), _): Rank) -> f64 {
+    f64::from_bits(bits)
+}
+
+/// The candidates that a listener hears without promotion.
+#[derive(Clone, Debug, Default)]
+pub struct Organic {
+    rule: SlateRule,
+    /// The tracks of the slate that can be displaced, best first.
+    pub(super) slate: Vec<Rank>,
+    /// The positions of the tracks that stay in any case.
+    pinned: Vec<u32>,
+    /// The last candidate that is within the slate's length or the organic depth by its relevance.
+    last: Option<Rank>,
+    candidates: usize,
+}
+
+impl Organic {
+    /// Ranks a request's candidates. Each relevance is at least 0, or NaN for a candidate that takes no part.
+    pub fn new(rule: SlateRule, relevances: &[f64]) -> Self {
+        Self::with_pins(rule, relevances, Vec::new())
+    }
+
+    /// The same with tracks that stay in the slate and count in no cost. A pinned track without a relevance ranks above all
+    /// others. In a sorted slate, all pinned tracks must be of that kind, and they come first in the given order.
+    pub fn with_pins(rule: SlateRule, relevances: &[f64], mut pinned: Vec<u32>) -> Self {
+        if rule == SlateRule::default() {
+            return Self::default();
+        }
+        pinned.retain(|position| (*position as usize) < relevances.len());
+        if rule.length > 0 {
+            pinned.truncate(rule.length);
+        }
+        let leading = pinned.iter().filter(|position| relevances[**position as usize].is_nan()).count();
+        let valid = || (0..).zip(relevances).filter(|(_, relevance)| !relevance.is_nan());
+        let mut ranks = Vec::with_capacity(relevances.len());
+        ranks.extend(valid().map(|(position, relevance)| rank(position, *relevance)));
+        let length = if rule.cutoff > 0.0 {
+            ranks.iter().filter(|rank| value_of(**rank) >= rule.cutoff).count()
+        } else {
+            rule.length.saturating_sub(leading)
+        };
+        let depth = length.max(rule.organic_depth.saturating_sub(leading));
+        if depth < ranks.len() {
+            ranks.select_nth_unstable(depth);
+            ranks.truncate(depth);
+        }
+        ranks.sort_unstable();
+        let last = ranks.last().copied();
+        if rule.is_own {
+            let own = valid().take_while(|(position, _)| (*position as usize) < rule.length);
+            let unpinned = own.filter(|(position, _)| !pinned.contains(position) || mutant!(PinMoved));
+            ranks.clear();
+            ranks.extend(unpinned.map(|(position, relevance)| rank(position, *relevance)));
+            ranks.sort_unstable();
+        } else {
+            ranks.truncate(length);
+        }
+        Self { rule, slate: ranks, pinned, last, candidates: relevances.len() }
+    }
+
+    /// The rule by which it was ranked.
+    pub fn rule(&self) -> SlateRule {
+        self.rule
+    }
+
+    /// Whether the request says where its slate ends.
+    pub fn has_slate(&self) -> bool {
+        self.rule.length > 0 || self.rule.cutoff > 0.0
+    }
+
+    /// Whether the request has as many candidates as a real ranker sends. A trial by hand has fewer.
+    pub fn has_many_candidates(&self) -> bool {
+        self.candidates >= MANY_CANDIDATES
+    }
+
+    /// The number of tracks that the caller will play.
+    pub fn length(&self) -> usize {
+        if self.rule.length > 0 { self.rule.length } else { (self.pinned.len() + self.slate.len()).max(1) }
+    }
+
+    /// The number of those tracks that are not pinned.
+    pub fn unpinned_length(&self) -> usize {
+        self.length() - self.pinned.len()
+    }
+
+    /// The positions of the pinned tracks.
+    pub fn pinned(&self) -> &[u32] {
+        &self.pinned
+    }
+
+    /// The position and the relevance of each candidate in the slate that is not pinned, best first.
+    pub fn slate(&self) -> impl DoubleEndedIterator<Item = (u32, f64)> {
+        self.slate.iter().map(|rank| (rank.1, value_of(*rank)))
+    }
+
+    /// Whether a candidate is in the slate or within the organic depth.
+    #[inline]
+    pub fn contains(&self, position: u32, relevance: f64) -> bool {
+        let is_own = self.rule.is_own && (position as usize) < self.rule.length;
+        if relevance.is_nan() {
+            return is_own || self.pinned.contains(&position);
+        }
+        is_own || self.last.is_some_and(|last| rank(position, relevance) <= last)
+    }
+
+    /// The lowest relevance in the slate. No candidate has a lower cutoff.
+    pub fn cutoff(&self) -> f64 {
+        if self.unnamed() > 0 { self.rule.cutoff } else { self.slate.last().copied().map_or(0.0, value_of) }
+    }
+
+    /// The tracks of the caller's slate that are not among the candidates. They count as having the cutoff's relevance.
+    pub(super) fn unnamed(&self) -> usize {
+        if self.rule.cutoff > 0.0 { self.unpinned_length().saturating_sub(self.slate.len()) } else { 0 }
+    }
+
+    /// The summed relevance of the slate. If more candidates reach the caller's cutoff than it plays, their mean counts.
+    pub(super) fn relevance(&self) -> f64 {
+        let from = counted_from(self.slate.len(), |at| value_of(self.slate[at]));
+        let counted = &self.slate[from..];
+        let named: f64 = counted.iter().copied().map(value_of).sum();
+        named * (self.unpinned_length().saturating_sub(from) as f64 / counted.len().max(1) as f64).min(1.0)
+            + self.unnamed() as f64 * self.rule.cutoff
+    }
+}
+
+/// How many of a slate's most relevant tracks count in no listener cost, because they are far more relevant than the rest.
+/// A ranker that pins a track with a huge relevance would otherwise hide the cost of all others. `relevance` returns that
+/// of each of the `length` tracks, the highest first.
+pub fn counted_from(length: usize, relevance: impl Fn(usize) -> f64) -> usize {
+    let is_gap = |at: &usize| relevance(*at) > 0.0 && relevance(at - 1) > PIN_RATIO * relevance(*at);
+    (1..=length / 2).rfind(is_gap).unwrap_or(0)
+}

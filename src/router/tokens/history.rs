@@ -1,0 +1,30 @@
+//! Reads a listener's history from a request, and passes it on to a leader.
+
+use std::collections::BTreeSet;
+
+use andante_api::v1;
+use andante_base::feature;
+use andante_campaign::{guardrails::History, token::campaign_key};
+
+use crate::{peer::v1 as peer, router::Router};
+
+impl Router {
+    /// The history in which a valid request's frequency caps are counted. Older programs would not understand its tokens.
+    pub(crate) fn history_of(&self, given: Option<&v1::PromotionHistory>) -> Option<History> {
+        let given = given.filter(|_| self.feature_level() >= feature::LISTENER_HISTORY)?;
+        Some(given.campaigns.iter().map(|name| campaign_key(name)).zip(given.times_ms.iter().copied()).collect())
+    }
+}
+
+/// The part of a history that concerns these campaigns.
+pub(crate) fn history_for_peer(history: &History, campaigns: impl Iterator<Item = u64>) -> peer::History {
+    let promotions = BTreeSet::from_iter(campaigns).into_iter().flat_map(|campaign| history.of(campaign));
+    let (campaigns, times_ms) = promotions.copied().unzip();
+    peer::History { campaigns, times_ms }
+}
+
+/// The history in another node's request.
+pub(super) fn history_from_peer(request: &peer::TakeRequest) -> Option<History> {
+    let peer::History { campaigns, times_ms } = request.history.as_ref()?;
+    Some(campaigns.iter().copied().zip(times_ms.iter().copied()).collect())
+}

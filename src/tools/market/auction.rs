@@ -1,0 +1,81 @@
+//! The auction of a slate on one node, which lasts until all its tokens are decided.
+
+use std::sync::Arc;
+
+use andante_actor::{
+    auction::{Auction, AuctionRequest, Awarded, Refused},
+    cell::{Cell, ScoreQuery},
+};
+use andante_campaign::{listener_cost::SlateCost, merge::Bid, slate::Organic};
+
+/// The candidates of a request.
+pub(super) struct Field {
+    pub(super) organic: Organic,
+    pub(super) tracks: Vec<u64>,
+    pub(super) relevances: Vec<f64>,
+    /// The cells of each candidate's campaigns.
+    pub(super) cells: Vec<Vec<Arc<Cell>>>,
+    /// The most winners.
+    pub(super) room: usize,
+}
+
+impl Field {
+    fn request<'a>(&'a self, query: &'a ScoreQuery) -> AuctionRequest<'a> {
+        let Self { organic, tracks, relevances, room, .. } = self;
+        let (room, is_barred) = (*room, &|_, _: &Cell| false);
+        AuctionRequest { query, organic, tracks, relevances, room, is_barred, is_dry_run: false, explains: false }
+    }
+}
+
+/// An auction with its latest contest.
+pub(super) struct SlateAuction {
+    field: Field,
+    auction: Auction,
+    awarded: Awarded,
+    /// The winners of that contest that got no token.
+    pub(super) refused: Vec<Refused>,
+}
+
+impl SlateAuction {
+    /// Collects the bids, and holds the first contest.
+    pub(super) fn open(mut auction: Auction, field: Field, query: &ScoreQuery) -> Self {
+        for (position, cells) in (0..).zip(&field.cells) {
+            let (track, relevance) = (field.tracks[position as usize], field.relevances[position as usize]);
+            for (entry, cell) in (0..).zip(cells) {
+                if field.organic.contains(position, relevance) {
+                    cell.pass_organic(query, track, false);
+                } else {
+                    let _why_not = auction.bid(query, cell, (position, entry), (track, relevance), false);
+                }
+            }
+        }
+        let awarded = auction.contest(&field.request(query), |candidate| &field.cells[candidate as usize]);
+        Self { field, auction, awarded, refused: Vec::new() }
+    }
+
+    pub(super) fn winners(&self) -> &[Bid] {
+        &self.awarded.contest.winners
+    }
+
+    /// Holds the contest again if a winner was refused. Returns the winners that need a token.
+    pub(super) fn next_winners(&mut self, query: &ScoreQuery, has_token: impl Fn(&Bid) -> bool) -> Vec<Bid> {
+        if self.refused.is_empty() {
+            return Vec::new();
+        }
+        self.auction.exclude(self.refused.drain(..), &has_token);
+        self.awarded = self.auction.contest(&self.field.request(query), |at| &self.field.cells[at as usize]);
+        self.winners().iter().filter(|winner| !has_token(winner)).copied().collect()
+    }
+
+    /// Counts the latest contest, and measures the slate with all its winners.
+    pub(super) fn conclude(&mut self, query: &ScoreQuery) -> SlateCost {
+        let Self { field, auction, awarded, .. } = self;
+        let cells = |candidate: u32| &field.cells[candidate as usize][..];
+        auction.conclude(&field.request(query), cells, awarded, &awarded.contest.winners).cost
+    }
+
+    /// The positions of the slate's tracks, if these winners are played.
+    pub(super) fn slate(&self, played: &[Bid]) -> Vec<u32> {
+        self.field.organic.arrange(&self.awarded.contest, &self.field.relevances, played)
+    }
+}
