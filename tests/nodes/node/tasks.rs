@@ -4,7 +4,7 @@ use andante_testkit::served::TIMEOUT;
 
 use super::fixture::Fixture;
 
-const ADVISORY: [&str; 13] = [
+const ADVISORY: [&str; 14] = [
     "account_migration",
     "attention",
     "auto_balance",
