@@ -877,6 +877,7 @@ tests:
       - { series: 'andante_status_findings{job="andante",kind="clock_unconfirmed"}', values: '1x10 0x10' }
       - { series: 'andante_status_findings{job="andante",kind="disk_fills"}', values: '1x10 0x10' }
       - { series: 'andante_status_findings{job="andante",kind="work_fails"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="cap_memory_full"}', values: '1x10 0x10' }
       - { series: 'andante_status_findings{job="andante",kind="uneven"}', values: '1x10 0x10' }
     alert_rule_test:
       - alertname: AndanteBillingStops
@@ -917,5 +918,9 @@ tests:
           - exp_labels: { job: andante, kind: work_fails, severity: warning }
             exp_annotations:
               summary: "The status has a warning: work_fails"
+              runbook: deploy/alerts.md#andantestatuswarns
+          - exp_labels: { job: andante, kind: cap_memory_full, severity: warning }
+            exp_annotations:
+              summary: "The status has a warning: cap_memory_full"
               runbook: deploy/alerts.md#andantestatuswarns
       - { alertname: AndanteStatusWarns, eval_time: 13m, exp_alerts: [] }

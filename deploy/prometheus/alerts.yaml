@@ -362,7 +362,7 @@ groups:
           runbook: deploy/alerts.md#andantebillingstops
 
       - alert: AndanteStatusWarns
-        expr: max by (job, kind) (andante_status_findings{kind=~"token_expires|month_overdue|clock_unconfirmed|disk_fills|work_fails"}) > 0
+        expr: max by (job, kind) (andante_status_findings{kind=~"token_expires|month_overdue|clock_unconfirmed|disk_fills|work_fails|cap_memory_full"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

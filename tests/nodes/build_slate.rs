@@ -23,6 +23,24 @@ fn request(listener: &str) -> BuildSlateRequest {
     BuildSlateRequest { slate_length: 2, ..BuildSlateRequest::like((&request).into()) }
 }
 
+fn sorted(candidates: &[(&str, f64)], slate_length: u32) -> BuildSlateRequest {
+    let (track_ids, relevances) = candidates.iter().map(|(id, relevance)| (id.to_string(), *relevance)).unzip();
+    BuildSlateRequest { track_ids, relevances, slate_length, ..request("anna") }
+}
+
+fn own(candidates: &[(&str, f64)], slate_length: u32, pinned: &[&str]) -> BuildSlateRequest {
+    let pinned_track_ids = pinned.iter().map(|id| id.to_string()).collect();
+    BuildSlateRequest { own_slate: true, pinned_track_ids, ..sorted(candidates, slate_length) }
+}
+
+fn with_history(campaigns: &[&str], times_ms: &[u64]) -> BuildSlateRequest {
+    let campaigns = campaigns.iter().map(|name| name.to_string()).collect();
+    BuildSlateRequest {
+        history: Some(v1::PromotionHistory { campaigns, times_ms: times_ms.to_vec() }),
+        ..request("anna")
+    }
+}
+
 async fn build(channel: &Channel, request: BuildSlateRequest) -> Result<BuildSlateResponse, Status> {
     Ok(SlateServiceClient::new(channel.clone()).build_slate(request).await?.into_inner())
 }
@@ -84,6 +102,49 @@ async fn the_node_holds_out_the_same_listeners_as_the_clients_and_both_groups_co
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_own_slate_keeps_its_order_and_its_pins() {
+    let served = with_campaign().await;
+    let radio = [("seed", 0.82), ("b", 0.9), ("a", 1.0), ("track-c", 0.8)];
+    let left_out = [("seed", 0.1), ("b", 0.9), ("a", 1.0), ("track-c", 0.8)];
+    let diverse = [("b", 0.1), ("a", 1.0), ("y", 0.9), ("track-c", 0.8)];
+    let odd = [("x", f64::NAN), ("b", 0.9), ("a", 0.85), ("a", 0.85), ("y", 0.83), ("z", 0.82), ("track-c", 0.8)];
+    for (case, request, expected, cost) in [
+        ("no pin", own(&radio, 3, &[]), &["track-c", "b", "a"][..], 0.02 / 2.72),
+        ("a pinned seed", own(&radio, 3, &["seed"]), &["seed", "track-c", "a"], 0.1 / 1.9),
+        ("only pins", own(&radio, 3, &["a", "b", "seed"]), &["seed", "b", "a"], 0.0),
+        ("the ranker has left out a relevant track", own(&left_out, 3, &[]), &["seed", "b", "a"], 0.0),
+        ("a better track costs nothing", own(&diverse, 2, &[]), &["track-c", "a"], 0.0),
+        ("invalid and repeated tracks stay", own(&odd, 4, &[]), &["x", "track-c", "a", "a"], 0.1 / 0.9),
+        ("too few candidates", own(&radio, 9, &[]), &["seed", "b", "a", "track-c"], 0.0),
+    ] {
+        let slate = build(&served.channel, request).await.expect("builds");
+        assert_eq!((&ids(&slate.tracks)[..], slate.kept_own_slate), (expected, true), "{case}");
+        assert!((slate.listener_cost - cost).abs() < 1e-9, "{case}: {slate:?}");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_huge_relevance_neither_drops_its_track_nor_hides_the_cost_of_the_others() {
+    let served = with_campaign().await;
+    for huge in [100.0, 1e6, 1e9, f64::INFINITY] {
+        let request = sorted(&[CANDIDATES[0], CANDIDATES[1], ("seed", huge), CANDIDATES[2]], 3);
+        let slots = v1::ScoreRequest { offers: false, slots: 1, ..request.clone().into_score_request() };
+        let slate = build(&served.channel, request).await.expect("builds");
+        let reply = served.score().score(slots).await.expect("scores").into_inner();
+        assert_eq!((ids(&slate.tracks), slate.tracks[0].relevance), (vec!["seed", "a", "track-c"], huge));
+        assert_eq!(reply.slate, ids(&slate.tracks));
+        assert!(
+            [slate.listener_cost, reply.listener_cost].iter().all(|cost| (cost - 0.05 / 1.9).abs() < 1e-12),
+            "{huge}"
+        );
+    }
+    let play_counts = sorted(&[("a", 2e6), ("b", 4e6), ("track-c", 3e6)], 2);
+    assert_eq!(ids(&build(&served.channel, play_counts).await.expect("builds").tracks), ["b", "track-c"]);
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn invalid_fields_are_named() {
     let served = Served::start().await;
     for (request, field) in [
@@ -94,6 +155,11 @@ async fn invalid_fields_are_named() {
         (BuildSlateRequest { hold_out_salt: "x".repeat(257), ..request("anna") }, "hold_out_salt"),
         (BuildSlateRequest { relevances: Vec::new(), ..request("anna") }, "relevances"),
         (request(""), "listener_id"),
+        (BuildSlateRequest { pinned_track_ids: vec!["a".into()], ..request("anna") }, "pinned_track_ids"),
+        (own(&CANDIDATES, 2, &["a", "b"]), "pinned_track_ids[1]"),
+        (with_history(&["c", "c"], &[1_800_000_000_000]), "history.times_ms"),
+        (with_history(&["c", "c"], &[1_800_000_000_000, 1_800_000_000]), "history.times_ms[1]"),
+        (with_history(&["Summer Hit"], &[1_800_000_000_000]), "history.campaigns[0]"),
     ] {
         assert_eq!(fields(build(&served.channel, request).await), [field]);
     }

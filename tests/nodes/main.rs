@@ -6,6 +6,7 @@ mod audience;
 mod bids;
 mod broken_links;
 mod build_slate;
+mod caps;
 mod cluster_router;
 mod connections;
 mod explain;

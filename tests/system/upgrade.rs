@@ -233,7 +233,9 @@ impl Ranker {
     }
 
     fn claim(&self, node: usize, quote: Vec<u8>) -> Result<v1::ClaimResult, CallError> {
-        let request = v1::ClaimRequest { quotes: vec![quote], ..Default::default() };
+        // A node must ignore the history until every node can read the tokens of such a claim.
+        let history = Some(v1::PromotionHistory::default());
+        let request = v1::ClaimRequest { quotes: vec![quote], history, ..Default::default() };
         Ok(self.runtime.block_on(self.clients[node].claim(request))?.results.remove(0))
     }
 
@@ -287,6 +289,13 @@ impl Ranker {
     /// Uses offers in the upgraded cluster, and bills a token from before the upgrade.
     fn use_upgraded_cluster(&self, old_token: &[u8]) {
         let new_token = || self.claimed_token(0, 1);
+        let with_history =
+            v1::ScoreRequest { history: Some(Default::default()), ..workload::request([Self::CAMPAIGN], 0) };
+        for client in &self.clients {
+            let uses_history =
+                || self.runtime.block_on(client.score(with_history.clone())).expect("scores").used_history;
+            until("a node to use the history", || uses_history().then_some(()));
+        }
         let price_micros = Self::spec().price_micros;
         for token in [old_token, &new_token()] {
             let reported = self.end_play(2, token, PLAYED, OutcomeStatus::Billed);

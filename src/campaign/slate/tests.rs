@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::merge::chance;
 
 const RELEVANCES: [f64; 7] = [1.0, 0.9, 0.8, 0.7, 0.6, 0.5, f64::NAN];
 
@@ -105,6 +106,66 @@ fn candidate() -> impl Strategy<Value = (u8, [bool; 2], [Option<f64>; 2])> {
     let flag = prop::bool::weighted(0.3);
     let score = prop::option::of(0.001..2.0f64);
     (1..20u8, [flag, flag], [score.clone(), score])
+}
+
+#[test]
+fn only_a_wide_gap_in_the_better_half_of_a_slate_counts_as_a_pin() {
+    for (relevances, pins) in [
+        (&[1e6, 1.0][..], 1),
+        (&[1e6, 1e3, 1.0, 0.9], 2),
+        (&[20.0, 1.0, 0.9], 0),
+        (&[1.0, 0.9, 0.8, 0.001], 0),
+        (&[1.0, 0.0], 0),
+        (&[1e6], 0),
+    ] {
+        assert_eq!(counted_from(relevances.len(), |at| relevances[at]), pins, "{relevances:?}");
+    }
+}
+
+#[test]
+fn in_ten_thousand_own_slates_only_the_least_relevant_unpinned_tracks_give_way() {
+    let mut placements = 0;
+    for seed in 0..10_000 {
+        let mut draws = 0..;
+        let mut below = |limit: u32| (chance(seed, draws.next().unwrap()) % u64::from(limit)) as u32;
+        let length = 1 + below(12);
+        let relevances: Vec<f64> = (0..length + below(30)).map(|_| f64::from(10 + below(30))).collect();
+        let [pinned, protected] = [0; 2].map(|_| Vec::from_iter((0..length).filter(|_| below(5) == 0)));
+        let organic_depth = below(15) as usize;
+        let rule = SlateRule { length: length as usize, cutoff: 0.0, organic_depth, is_own: true };
+        let organic = Organic::with_pins(rule, &relevances, pinned.clone());
+        let relevance = |position: u32| relevances[position as usize];
+        let outside =
+            (0..relevances.len() as u32).filter(|position| !organic.contains(*position, relevance(*position)));
+        let bids: Vec<Bid> = outside.map(|position| bid(position, f64::from(1 + below(100)) / 100.0)).collect();
+        let contest = organic.contest(&relevances, &bids, below(6) as usize, |position| protected.contains(&position));
+
+        let slate = organic.arrange(&contest, &relevances, &contest.winners);
+        let (kept, changed): (Vec<_>, Vec<_>) = (0..).zip(slate).partition(|(position, played)| position == played);
+        assert_eq!(
+            (kept.len() + changed.len(), changed.len()),
+            (length as usize, contest.winners.len()),
+            "seed {seed}"
+        );
+        let may_go = |position: &u32| !pinned.contains(position) && !protected.contains(position);
+        let mut lost = 0.0;
+        for &(position, played) in &changed {
+            let better = relevances.iter().filter(|other| **other >= relevance(played)).count() - 1;
+            assert!(
+                may_go(&position) && played >= length && better >= organic_depth.max(length as usize),
+                "seed {seed}"
+            );
+            assert!(
+                kept.iter().all(|(other, _)| !may_go(other) || relevance(*other) >= relevance(position)),
+                "seed {seed}"
+            );
+            lost += (relevance(position) - relevance(played)).max(0.0);
+        }
+        let whole: f64 = (0..length).filter(|position| !pinned.contains(position)).map(relevance).sum();
+        assert!((contest.cost(&relevances, &contest.winners) * whole - lost).abs() < 1e-9, "seed {seed}");
+        placements += changed.len();
+    }
+    assert!(placements > 5_000, "{placements}");
 }
 
 proptest! {

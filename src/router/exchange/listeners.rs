@@ -17,7 +17,7 @@ use andante_cluster::{NodeId, ShardId};
 use parking_lot::Mutex;
 
 use super::Exchange;
-use crate::peer::v1;
+use crate::{peer::v1, topology::Topology};
 
 /// Tokens in one message; the others wait for the next one.
 const TOKENS_MAX: usize = 16_384;
@@ -130,7 +130,7 @@ impl Exchange {
         uncounted: &[u32],
     ) -> (Vec<v1::HandedOut>, u64) {
         let tokens: Vec<IssuedToken> = tokens.into_iter().take(TOKENS_MAX).map(from_wire).collect();
-        self.count_listeners(&tokens);
+        count_listeners(&self.topology, &tokens);
         self.listeners.keep(node, tokens);
         let counts = |token: &IssuedToken| !uncounted.contains(&self.topology.host.shard_of(token.campaign).0);
         let (news, position) = self.listeners.since(position, node, counts);
@@ -139,25 +139,25 @@ impl Exchange {
 
     /// Counts the tokens that a leader has sent for this range of positions.
     pub(super) fn learn_listeners(&self, leader: NodeId, tokens: Vec<v1::HandedOut>, positions: Range<u64>) {
-        self.count_listeners(&tokens.into_iter().map(from_wire).collect::<Vec<_>>());
+        count_listeners(&self.topology, &tokens.into_iter().map(from_wire).collect::<Vec<_>>());
         let mut known = self.listeners.known.lock();
         // Keep the position if it was reset during the call.
         if known.get(&leader).copied().unwrap_or_default() == positions.start {
             known.insert(leader, positions.end);
         }
     }
+}
 
-    /// Counts other nodes' tokens for the frequency caps. This needs a local replica, because the cell must see their
-    /// outcomes too.
-    fn count_listeners(&self, tokens: &[IssuedToken]) {
-        for IssuedToken { campaign, incarnation, number, sequence, listener, at_ms } in tokens {
-            let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(*campaign)) else { continue };
-            let Some(cell) = shard.cell(*campaign).filter(|cell| cell.incarnation == *incarnation) else { continue };
-            // The book's lock keeps an outcome from being applied in between.
-            let book = shard.book();
-            if book.campaign(*campaign).is_some_and(|campaign| campaign.awaits_outcome(*number, *sequence)) {
-                cell.frequency_cap().issued_elsewhere(*listener, (*number, *sequence), *at_ms);
-            }
+/// Counts other nodes' tokens for the frequency caps. This needs a local replica, because the cell must see their
+/// outcomes too.
+pub(crate) fn count_listeners(topology: &Topology, tokens: &[IssuedToken]) {
+    for IssuedToken { campaign, incarnation, number, sequence, listener, at_ms } in tokens {
+        let Some(shard) = topology.shards.get(topology.host.shard_of(*campaign)) else { continue };
+        let Some(cell) = shard.cell(*campaign).filter(|cell| cell.incarnation == *incarnation) else { continue };
+        // The book's lock keeps an outcome from being applied in between.
+        let book = shard.book();
+        if book.campaign(*campaign).is_some_and(|campaign| campaign.awaits_outcome(*number, *sequence)) {
+            cell.frequency_cap().issued_elsewhere(*listener, (*number, *sequence), *at_ms);
         }
     }
 }

@@ -40,6 +40,7 @@ use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
 use self::listeners::Listeners;
 pub(crate) use self::{
     carried::Carried,
+    listeners::count_listeners,
     takes::{SHARED_REQUESTS_MAX, SharedCalls},
 };
 use crate::{peer::v1, topology::Topology};

@@ -8,11 +8,15 @@ use andante_campaign::{
     forecast::Request,
     slate::{Organic, SlateRule},
 };
-use andante_cluster::{NodeId, host::Host};
+use andante_cluster::{
+    NodeId,
+    directory::{Directory, OperationKind},
+    host::Host,
+};
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep};
 
-use super::{Counters, hand_over::is_decommissioned};
+use super::Counters;
 use crate::peer::v1::{CountRequest, CountResponse, Question, SampledRequest, SurfaceFates, question};
 
 /// A node that is killed loses the traffic of this time.
@@ -57,6 +61,10 @@ impl Unsent {
             pinned: request.organic.pinned().to_vec(),
         });
     }
+}
+
+pub(super) fn is_decommissioned(directory: &Directory, node: NodeId) -> bool {
+    directory.open_operations().any(|open| open.kind() == OperationKind::Decommission && open.nodes().contains(&node))
 }
 
 impl Counters {

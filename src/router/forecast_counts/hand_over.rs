@@ -20,7 +20,7 @@ use tokio::time::{Duration, Instant, sleep};
 
 use super::{
     Counters,
-    forward::{SEND_EVERY, ask, receivers},
+    forward::{SEND_EVERY, ask, is_decommissioned, receivers},
 };
 use crate::peer::v1::{CountRequest, HandedCounts};
 
@@ -30,10 +30,6 @@ const ROWS_AT_ONCE: usize = 2_000;
 
 /// The counts that other nodes are sending, each with the number of its next part.
 pub(super) type Arriving = BTreeMap<NodeId, (u32, Counts)>;
-
-pub(super) fn is_decommissioned(directory: &Directory, node: NodeId) -> bool {
-    directory.open_operations().any(|open| open.kind() == OperationKind::Decommission && open.nodes().contains(&node))
-}
 
 impl Counters {
     /// Waits for a decommission of this node, until the task is aborted.

@@ -361,7 +361,10 @@ impl<'a> FanOut<'a> {
         let mut taken = response.taken.into_iter();
         for bid in bids {
             match taken.next().and_then(Token::from_peer) {
-                Some(token) => placing.fill_slot(bid, token, self.scoring.query.now_ms),
+                Some(token) => {
+                    self.router.count_for_cap(&self.scoring.entry(&bid).cell, &token);
+                    placing.fill_slot(bid, token, self.scoring.query.now_ms);
+                }
                 None => {
                     // The leader has counted the lost placement.
                     self.router.topology.metrics.takes_refused.inc();

@@ -15,10 +15,8 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
-    time::{Instant, sleep_until},
+    time::{Duration, Instant, sleep_until},
 };
-
-use tokio::time::Duration;
 
 use super::settler::Settler;
 
@@ -157,7 +155,6 @@ async fn send(settler: &Settler, shard: ShardId, batch: Batch, urgency: Urgency)
 mod tests {
     use andante_base::settings::{ClusterSettings, SettingsInForce, VersionedSettings};
     use andante_cluster::env::SystemClock;
-    use tokio::time::Duration;
 
     use super::*;
 

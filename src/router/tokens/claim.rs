@@ -140,8 +140,11 @@ impl Router {
                 // Boxed, so that claims without a remote part have small futures.
                 let answers = Box::pin(join_all(calls)).await;
                 for ((position, quote), attempt) in answers.into_iter().flatten() {
-                    if let Some(history) = claim.history.as_mut().filter(|_| attempt.is_ok()) {
-                        history.add(quote.campaign, self.topology.clock.now_ms());
+                    if let Ok((token, _)) = &attempt {
+                        match &mut claim.history {
+                            Some(history) => history.add(quote.campaign, self.topology.clock.now_ms()),
+                            None => self.cell_of(&quote).iter().for_each(|cell| self.count_for_cap(cell, token)),
+                        }
                     }
                     attempts.push(((position, quote), attempt));
                 }

@@ -1,11 +1,11 @@
 //! Turns a take into a signed token.
 
-use andante_actor::cell::{Cell, ScoreQuery, TakeRefused, Taken};
+use andante_actor::cell::{Cell, IssuedToken, ScoreQuery, TakeRefused, Taken};
 use andante_api::{placement_id, v1};
 use andante_base::feature;
 use andante_campaign::token::{Origin, TokenDetails, TokenFields};
 
-use crate::{peer::v1 as peer, router::Router};
+use crate::{exchange::count_listeners, peer::v1 as peer, router::Router};
 
 /// A token with its terms.
 pub(crate) struct Token {
@@ -67,6 +67,26 @@ impl Router {
             price_micros => price_micros,
         };
         Token { bytes, expires_ms, price_micros }
+    }
+
+    /// Counts a token that a leader has issued for this node. The exchange brings it only a second later, and the node's own
+    /// tokens could meanwhile exceed the listener's cap.
+    pub(crate) fn count_for_cap(&self, cell: &Cell, token: &Token) {
+        if !cell.view().settings.frequency.is_set() || !cell.shard.knows_listeners() {
+            return;
+        }
+        let Ok(TokenFields { campaign, incarnation, number, sequence, listener, details }) =
+            self.keys.load().open(&token.bytes)
+        else {
+            return;
+        };
+        if !matches!(details, TokenDetails::V3(origin) if origin.has_history) {
+            let at_ms = self.topology.clock.now_ms();
+            count_listeners(
+                &self.topology,
+                &[IssuedToken { campaign, incarnation, number, sequence, listener, at_ms }],
+            );
+        }
     }
 
     /// Mints the token of a slot, and counts a refusal unless the leader may still have a token.

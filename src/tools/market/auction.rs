@@ -22,7 +22,8 @@ pub(super) struct Field {
 impl Field {
     fn request<'a>(&'a self, query: &'a ScoreQuery) -> AuctionRequest<'a> {
         let Self { organic, tracks, relevances, room, .. } = self;
-        let (room, is_barred) = (*room, &|_, _: &Cell| false);
+        let room = *room;
+        let is_barred = &|_, _: &Cell| false;
         AuctionRequest { query, organic, tracks, relevances, room, is_barred, is_dry_run: false, explains: false }
     }
 }
@@ -40,7 +41,8 @@ impl SlateAuction {
     /// Collects the bids, and holds the first contest.
     pub(super) fn open(mut auction: Auction, field: Field, query: &ScoreQuery) -> Self {
         for (position, cells) in (0..).zip(&field.cells) {
-            let (track, relevance) = (field.tracks[position as usize], field.relevances[position as usize]);
+            let track = field.tracks[position as usize];
+            let relevance = field.relevances[position as usize];
             for (entry, cell) in (0..).zip(cells) {
                 if field.organic.contains(position, relevance) {
                     cell.pass_organic(query, track, false);

@@ -14,7 +14,8 @@ const CLUSTERS: [(usize, bool); 3] = [(1, false), (12, false), (12, true)];
 fn radio(candidates: &[(&str, f64)], caps: &[(char, u32)], options: Options) -> Report {
     let (track_ids, relevances): (Vec<&str>, Vec<f64>) = candidates.iter().copied().unzip();
     let request = |number: u64| {
-        let (at_ms, listener) = (START_MS + number * 2 * MINUTE_MS, number % 15);
+        let at_ms = START_MS + number * 2 * MINUTE_MS;
+        let listener = number % 15;
         format!(
             r#"{{"at_ms": {at_ms}, "listener": {listener}, "track_ids": {track_ids:?}, "relevances": {relevances:?}}}"#
         )
@@ -33,7 +34,8 @@ fn radio(candidates: &[(&str, f64)], caps: &[(char, u32)], options: Options) -> 
     };
     recording.add_campaigns((2..).zip(caps.iter().map(campaign)).collect(), START_MS).unwrap();
     let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
-    let (measured, returned) = (report.measured_cost.unwrap(), report.allocation.listener_cost);
+    let measured = report.measured_cost.unwrap();
+    let returned = report.allocation.listener_cost;
     assert!((measured / returned - 1.0).abs() < 0.05, "the nodes measured {measured}, and the slates cost {returned}");
     report
 }
@@ -97,6 +99,6 @@ fn with_a_history_twelve_nodes_ask_the_leader_for_no_more_tokens_than_without_a_
         let report = run(&Options { frequency_cap, sends_history, ..market }).unwrap();
         report.exchange.unwrap().calls_for_tokens as f64 / report.placements as f64
     };
-    let (uncapped, with_history, without) = (calls(0, false), calls(3, true), calls(3, false));
+    let [uncapped, with_history, without] = [calls(0, false), calls(3, true), calls(3, false)];
     assert!(with_history <= 1.05 * uncapped && without > 2.0 * uncapped, "{uncapped} {with_history} {without}");
 }
