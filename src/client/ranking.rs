@@ -11,6 +11,9 @@ use andante_api::v1::{ClaimResult, Offer, Placement};
 /// The highest relevance that a node accepts.
 pub(super) const RELEVANCE_MAX: f64 = 1_000_000.0;
 
+/// A track that is more than this many times as relevant as the next one is taken for pinned.
+const PIN_RATIO: f64 = 20.0;
+
 /// One track of a [`Ranking`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct RankedTrack {
@@ -151,12 +154,13 @@ impl Ranking {
         self.organic(size).into_iter().filter(|track| !slate.contains(&track.candidate)).collect()
     }
 
-    /// The share of the summed relevance that lifts take from a slate of this size, such as 0.02 for 2 %.
+    /// The share of the summed relevance that lifts take from a slate of this size, such as 0.02 for 2 %. Tracks that
+    /// are pinned by a huge relevance are left out of the sum, as they are on a node.
     pub fn listener_cost(&self, size: usize) -> f64 {
-        let total: f64 = self.organic(size).iter().map(|track| clamped(track.relevance)).sum();
+        let total = sum_without_pins(&self.organic(size));
         let lost: f64 = self.displaced(size).iter().map(|track| clamped(track.relevance)).sum();
         let gained: f64 = self.entered(size).map(|track| clamped(track.relevance)).sum();
-        if lost > gained { (lost - gained) / total } else { 0.0 }
+        if lost > gained { ((lost - gained) / total).min(1.0) } else { 0.0 }
     }
 
     /// The unclaimed offers of all tracks in a slate of this size, in its order.
@@ -263,6 +267,20 @@ impl Ranking {
 /// The nearest valid relevance. NaN counts as 0.
 pub(super) fn clamped(relevance: f64) -> f64 {
     if relevance > 0.0 { relevance.min(RELEVANCE_MAX) } else { 0.0 }
+}
+
+/// The summed relevance of a slate that is sorted by relevance. It leaves out relevances above the valid range, and then
+/// the tracks in the better half that dwarf all later ones. Either would hide what promotion costs the other tracks.
+fn sum_without_pins(slate: &[&RankedTrack]) -> f64 {
+    let mut relevances = Vec::with_capacity(slate.len());
+    for track in slate {
+        if track.relevance <= RELEVANCE_MAX || track.relevance.is_nan() {
+            relevances.push(clamped(track.relevance));
+        }
+    }
+    let follows_pins = |rank: &usize| relevances[*rank] > 0.0 && relevances[rank - 1] > PIN_RATIO * relevances[*rank];
+    let pins = (1..=relevances.len() / 2).rev().find(follows_pins).unwrap_or(0);
+    relevances[pins..].iter().sum()
 }
 
 /// The tracks that must stay and the first of the others, up to `size` in all.
