@@ -20,28 +20,33 @@ impl Client {
     /// candidate, or the slate is longer than 500 tracks.
     #[boxed]
     pub async fn build_slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
+        self.build_slate_with(request, size, hold_out, None).await
+    }
+
+    pub(super) async fn build_slate_with(
+        &self,
+        request: &RankRequest,
+        size: usize,
+        hold_out: &HoldOut,
+        history: Option<v1::PromotionHistory>,
+    ) -> Slate {
         let length = size.min(request.candidates.len());
         let has_faulty = request.candidates.iter().any(|(track_id, relevance)| is_faulty(track_id, *relevance));
         if !(1..=CANDIDATES_MAX).contains(&length) || request.cutoff != 0.0 || has_faulty {
-            return self.slate(request, size, hold_out).await;
+            return self.slate_with(request, size, hold_out, history).await;
         }
-        let group = hold_out.claim_options(&request.listener_id);
-        let sent = v1::BuildSlateRequest {
-            slate_length: length as u32,
-            hold_out_share: group.hold_out_share,
-            hold_out: Some(group.hold_out),
-            ..v1::BuildSlateRequest::like(request.sendable())
-        };
+        let sent = message(v1::ScoreRequest { history: history.clone(), ..request.sendable() }, length, hold_out);
+        let is_trimmed = request.candidates.len() > CANDIDATES_MAX;
         match self.slate_unless_down(sent).await {
             Ok(reply) => Slate {
-                tracks: reply.tracks.into_iter().map(|track| ranked(request, track)).collect(),
-                displaced: reply.displaced.into_iter().map(|track| ranked(request, track)).collect(),
+                tracks: reply.tracks.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
+                displaced: reply.displaced.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
                 held_out: reply.held_out,
                 listener_cost: reply.listener_cost,
                 error: None,
             },
             Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {
-                self.slate(request, size, hold_out).await
+                self.slate_with(request, size, hold_out, history).await
             }
             Err(error) => Slate { error: Some(error), ..Slate::new(&request.without_offers(), size) },
         }
@@ -59,7 +64,19 @@ impl Client {
     }
 }
 
-fn ranked(request: &RankRequest, track: v1::SlateTrack) -> RankedTrack {
+/// The request for a slate of this length, which is at most 500.
+pub(super) fn message(scored: v1::ScoreRequest, length: usize, hold_out: &HoldOut) -> v1::BuildSlateRequest {
+    let group = hold_out.claim_options(&scored.listener_id);
+    v1::BuildSlateRequest {
+        slate_length: length as u32,
+        hold_out_share: group.hold_out_share,
+        hold_out: Some(group.hold_out),
+        ..v1::BuildSlateRequest::like(scored)
+    }
+}
+
+/// With `is_trimmed`, the node did not get all candidates, so its positions are not those of the request.
+pub(super) fn ranked(request: &RankRequest, track: v1::SlateTrack, is_trimmed: bool) -> RankedTrack {
     let v1::SlateTrack { track_id, candidate, relevance, placement, owner, opt_in } = track;
     let offer = placement.as_ref().map(|placement| v1::Offer {
         candidate,
@@ -72,8 +89,7 @@ fn ranked(request: &RankRequest, track: v1::SlateTrack) -> RankedTrack {
         ..v1::Offer::default()
     });
     let mut candidate = candidate as usize;
-    if request.candidates.len() > CANDIDATES_MAX {
-        // The node has got only the most relevant candidates.
+    if is_trimmed {
         candidate = request.candidates.iter().position(|(id, _)| *id == track_id).unwrap_or(candidate);
     }
     RankedTrack { candidate, track_id, relevance, offer, placement }

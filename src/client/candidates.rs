@@ -17,12 +17,17 @@ pub(super) fn is_faulty(track_id: &str, relevance: f64) -> bool {
     relevance > RELEVANCE_MAX || !is_track_id(track_id)
 }
 
+/// The id that a node gets in place of a faulty candidate's.
+pub(super) fn placeholder(position: usize) -> String {
+    format!("(faulty candidate {position})")
+}
+
 /// The 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace. The
 /// placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
 pub(super) fn sendable(candidates: &[(String, f64)]) -> (Vec<String>, Vec<f64>) {
     let send = |(position, (track_id, relevance)): (usize, (&String, f64))| {
         if is_faulty(track_id, relevance) {
-            (format!("(faulty candidate {position})"), relevance.clamp(f64::NEG_INFINITY, RELEVANCE_MAX))
+            (placeholder(position), relevance.clamp(f64::NEG_INFINITY, RELEVANCE_MAX))
         } else {
             (track_id.clone(), relevance)
         }

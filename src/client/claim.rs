@@ -72,6 +72,15 @@ impl Client {
     /// See [`Client::claim`].
     #[boxed]
     pub async fn claim_offers(&self, offers: &[Offer], options: ClaimOptions) -> Result<Vec<ClaimResult>, CallError> {
+        self.claim_offers_with(offers, options, None).await
+    }
+
+    pub(super) async fn claim_offers_with(
+        &self,
+        offers: &[Offer],
+        options: ClaimOptions,
+        history: Option<v1::PromotionHistory>,
+    ) -> Result<Vec<ClaimResult>, CallError> {
         if offers.is_empty() {
             return Ok(Vec::new());
         }
@@ -87,6 +96,7 @@ impl Client {
             hold_ms,
             slate_size,
             promoted_recently,
+            history,
             ..Default::default()
         };
         Ok(self.claim(request).await?.results)

@@ -25,7 +25,8 @@
 //! # }
 //! ```
 //!
-//! A ranker with rules of its own calls [`Client::rank`] and [`Client::claim_offers`] instead.
+//! A ranker that has ordered its slate itself calls [`Client::build_own_slate`] instead. [`Client::with_history`] adds a
+//! listener's [`History`] to either call. [`Client::rank`] and [`Client::claim_offers`] leave every choice to the ranker.
 //! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
 //!
 //! # Load balancing
@@ -86,9 +87,11 @@ mod hold_out;
 mod home;
 mod itemized;
 mod leftovers;
+mod listener_history;
 mod opt_in;
 mod outage;
 mod outcome;
+mod own_slate;
 mod pool;
 mod rank;
 mod ranking;
@@ -98,6 +101,7 @@ mod score;
 mod slate;
 mod track;
 mod unsupported;
+mod with_history;
 
 use std::{fmt, sync::Arc};
 
@@ -115,14 +119,16 @@ pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete
 pub use error::{CallError, Unreached};
 pub use feed::{DecisionStream, FeedStream};
 pub use headers::InvalidHeader;
-pub use history::ListenerHistory;
+pub use history::{History, InvalidHistory};
 pub use hold_out::{HoldOut, InvalidShare};
+pub use listener_history::ListenerHistory;
 pub use outcome::Reported;
 pub use rank::RankRequest;
 pub use ranking::{RankedTrack, Ranking};
 pub use reversal::Reversed;
 pub use slate::Slate;
 pub use tokio_util::sync::CancellationToken;
+pub use with_history::WithHistory;
 
 use self::{
     channel::Head,

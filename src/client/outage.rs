@@ -18,7 +18,7 @@ use super::{CallError, Client, Deadlines, Shared};
 
 /// The pause between two rounds of probes. It bounds the load on a cluster that is recovering.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
-/// No valid request is larger.
+/// Only an extreme history makes a valid request larger.
 const ORDINARY_BYTES_MAX: usize = 128 << 10;
 
 pub(super) type Outage = Arc<Mutex<State>>;

@@ -77,6 +77,11 @@ impl RankRequest {
     /// The same request as [`v1::ScoreRequest::from`], changed where a node would refuse its lists.
     pub(super) fn sendable(&self) -> v1::ScoreRequest {
         let (track_ids, relevances) = candidates::sendable(&self.candidates);
+        self.with_lists(track_ids, relevances)
+    }
+
+    /// The request with these candidates in place of its own, and with only the skipped tracks that are among them.
+    pub(super) fn with_lists(&self, track_ids: Vec<String>, relevances: Vec<f64>) -> v1::ScoreRequest {
         let mut skipped: HashSet<&String> = self.skipped_track_ids.iter().collect();
         v1::ScoreRequest {
             skipped_track_ids: track_ids.iter().filter(|track_id| skipped.remove(track_id)).cloned().collect(),
@@ -122,10 +127,19 @@ impl Client {
     /// See [`CallError`]. You can still serve [`RankRequest::without_offers`].
     #[boxed]
     pub async fn rank(&self, request: &RankRequest) -> Result<Ranking, CallError> {
+        self.rank_with(request, None).await
+    }
+
+    pub(super) async fn rank_with(
+        &self,
+        request: &RankRequest,
+        history: Option<v1::PromotionHistory>,
+    ) -> Result<Ranking, CallError> {
         if request.candidates.is_empty() {
             return Ok(Ranking::default());
         }
-        Ok(request.ranking(self.score(request.sendable()).await?.offers))
+        let reply = self.score(v1::ScoreRequest { history, ..request.sendable() }).await?;
+        Ok(request.ranking(reply.offers))
     }
 
     /// Requests offers, claims those that move a track into a slate of this size, and returns that slate. It cannot
@@ -136,7 +150,17 @@ impl Client {
     /// hold-outs instead. Pass `&HoldOut::default()` to hold out nobody.
     #[boxed]
     pub async fn slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
-        match self.promote(request, size, hold_out).await {
+        self.slate_with(request, size, hold_out, None).await
+    }
+
+    pub(super) async fn slate_with(
+        &self,
+        request: &RankRequest,
+        size: usize,
+        hold_out: &HoldOut,
+        history: Option<v1::PromotionHistory>,
+    ) -> Slate {
+        match self.promote_with(request, size, hold_out, history).await {
             Ok(ranking) => Slate::new(&ranking, size),
             Err(error) => Slate { error: Some(error), ..Slate::new(&request.without_offers(), size) },
         }
@@ -149,18 +173,29 @@ impl Client {
     /// See [`Client::rank`] and [`Client::claim`]. You can still serve [`RankRequest::without_offers`].
     #[boxed]
     pub async fn promote(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Result<Ranking, CallError> {
+        self.promote_with(request, size, hold_out, None).await
+    }
+
+    pub(super) async fn promote_with(
+        &self,
+        request: &RankRequest,
+        size: usize,
+        hold_out: &HoldOut,
+        history: Option<v1::PromotionHistory>,
+    ) -> Result<Ranking, CallError> {
         if size == 0 || request.candidates.is_empty() {
             return Ok(request.without_offers());
         }
         let slate_length = size.min(request.candidates.len()).min(CANDIDATES_MAX) as u32;
-        let reply = self.score_unless_down(v1::ScoreRequest { slate_length, ..request.sendable() }).await?;
+        let sent = v1::ScoreRequest { slate_length, history: history.clone(), ..request.sendable() };
+        let reply = self.score_unless_down(sent).await?;
         let mut ranking = request.ranking(reply.offers);
         let options = ClaimOptions {
             slate_size: u32::try_from(ranking.top(size).len()).unwrap_or(u32::MAX),
             promoted_recently: request.promoted_recently,
             ..hold_out.claim_options(&request.listener_id)
         };
-        let results = self.claim_offers(&ranking.moved_into(size), options).await?;
+        let results = self.claim_offers_with(&ranking.moved_into(size), options, history).await?;
         ranking.apply_claims(results);
         Ok(ranking)
     }

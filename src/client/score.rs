@@ -88,7 +88,7 @@ impl Client {
     }
 
     /// Reports placements as not used, in the background. Best effort: otherwise their tokens expire.
-    fn release(&self, placements: &[Placement]) {
+    pub(super) fn release(&self, placements: &[Placement]) {
         if placements.is_empty() {
             return;
         }

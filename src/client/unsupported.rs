@@ -94,7 +94,7 @@ pub(super) fn explain_method(error: CallError, feature: &str) -> CallError {
 }
 
 /// Has the same code and reason as the refusal of a newer node whose cluster has not been upgraded completely.
-fn too_old(feature: &str) -> CallError {
+pub(super) fn too_old(feature: &str) -> CallError {
     let text =
         format!("the node runs an older version of Andante, which does not support {feature}. Upgrade every node");
     let details = ErrorDetails::with_error_info(reason::UNSUPPORTED, DOMAIN, HashMap::<String, String>::new());

@@ -1,8 +1,10 @@
 //! The client library against nodes with scripted answers.
 
 mod callers;
+mod histories;
 mod hold_outs;
 mod offers;
+mod own_slates;
 mod reversals;
 mod scripted;
 mod slates;

@@ -9,7 +9,7 @@ use std::{
 
 use andante_api::v1::{
     self, OutcomeStatus, ReversalStatus, outcome_service_server as outcome, score_service_server as score,
-    server_service_server as server,
+    server_service_server as server, slate_service_server as slate,
 };
 use andante_virtual_time::{PipeListener, wait_a_moment};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
@@ -26,6 +26,7 @@ pub(crate) struct Seen {
     pub(crate) scores: usize,
     pub(crate) last_score: v1::ScoreRequest,
     pub(crate) claims: Vec<v1::ClaimRequest>,
+    pub(crate) slates: Vec<v1::BuildSlateRequest>,
     pub(crate) infos: usize,
     /// The events of each Report.
     pub(crate) reports: Vec<Vec<v1::OutcomeEvent>>,
@@ -50,6 +51,7 @@ struct State {
     seen: Seen,
     scores: VecDeque<Answer<v1::ScoreResponse>>,
     claims: VecDeque<Answer<Vec<v1::ClaimResult>>>,
+    slates: VecDeque<Answer<v1::BuildSlateResponse>>,
     reports: VecDeque<Answer<Vec<v1::OutcomeResult>>>,
     reversals: VecDeque<Answer<Vec<v1::ReversalResult>>>,
     infos: VecDeque<Status>,
@@ -86,6 +88,7 @@ impl Scripted {
         let Handlers { state, held, silent } = handlers.clone();
         let serving = tonic::transport::Server::builder()
             .add_service(score::ScoreServiceServer::new(handlers.clone()))
+            .add_service(slate::SlateServiceServer::new(handlers.clone()))
             .add_service(outcome::OutcomeServiceServer::new(handlers.clone()))
             .add_service(server::ServerServiceServer::new(handlers))
             .add_service(tonic_health::pb::health_server::HealthServer::new(
@@ -102,6 +105,10 @@ impl Scripted {
 
     pub(crate) fn claim(&self, answer: Answer<Vec<v1::ClaimResult>>) {
         self.state.lock().unwrap().claims.push_back(answer);
+    }
+
+    pub(crate) fn slate(&self, answer: Answer<v1::BuildSlateResponse>) {
+        self.state.lock().unwrap().slates.push_back(answer);
     }
 
     pub(crate) fn report(&self, answer: Answer<Vec<v1::OutcomeResult>>) {
@@ -216,6 +223,18 @@ impl score::ScoreService for Handlers {
         let next = self.state.lock().unwrap().claims.pop_front();
         let results = next.unwrap_or_else(|| Ok(vec![v1::ClaimResult::default(); request.get_ref().quotes.len()]))?;
         Ok(Response::new(v1::ClaimResponse { results }))
+    }
+}
+
+#[tonic::async_trait]
+impl slate::SlateService for Handlers {
+    async fn build_slate(
+        &self,
+        request: Request<v1::BuildSlateRequest>,
+    ) -> Result<Response<v1::BuildSlateResponse>, Status> {
+        self.note(&request, |seen| seen.slates.push(request.get_ref().clone()));
+        let next = self.state.lock().unwrap().slates.pop_front();
+        next.unwrap_or_else(|| Ok(v1::BuildSlateResponse::default())).map(Response::new)
     }
 }
 

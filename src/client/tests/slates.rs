@@ -26,7 +26,7 @@ fn protecting(track: &str) -> Offer {
     Offer { track_id: track.into(), protects: true, ..Default::default() }
 }
 
-fn ids(tracks: &[RankedTrack]) -> Vec<&str> {
+pub(crate) fn ids(tracks: &[RankedTrack]) -> Vec<&str> {
     tracks.iter().map(|track| track.track_id.as_str()).collect()
 }
 
