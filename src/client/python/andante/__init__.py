@@ -1,6 +1,6 @@
 """The Python client for Andante. The generated messages and stubs are in `andante.v1`.
 
-A ranking service calls `Client.promote` for each slate. When a promoted track has played, the service sends
+A ranking service calls `Client.build_slate` for each slate. When a promoted track has played, the service sends
 `last_report` through an `OutcomeBatcher`. `AsyncClient` and `AsyncOutcomeBatcher` do the same with asyncio.
 """
 
@@ -22,7 +22,7 @@ from andante.errors import (
 )
 from andante.forecast import Forecast, OptInForecast, Plays
 from andante.headers import header
-from andante.history import ListenerHistory
+from andante.history import History, ListenerHistory
 from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, placement_id, saved, status_name
 from andante.owner import Owner, Terms
@@ -42,6 +42,7 @@ __all__ = [
     "CampaignSettings",
     "Client",
     "Forecast",
+    "History",
     "InvalidRequestError",
     "Ledger",
     "ListenerHistory",

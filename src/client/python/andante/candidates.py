@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from operator import countOf
 from typing import Any
 
@@ -12,6 +12,8 @@ from typing import Any
 CANDIDATES_MAX = 500
 TRACK_ID_BYTES_MAX = 64
 RELEVANCE_MAX = 1_000_000.0
+# A track that is more than this many times as relevant as the next one is taken for pinned.
+PIN_RATIO = 20
 
 
 def is_track_id(value: object) -> bool:
@@ -20,6 +22,16 @@ def is_track_id(value: object) -> bool:
         return isinstance(value, str) and 0 < len(value.encode()) <= TRACK_ID_BYTES_MAX
     except UnicodeEncodeError:
         return False
+
+
+def are_track_ids(values: Collection[Any]) -> bool:
+    """Returns whether a node accepts all these values as ids of tracks."""
+    return _are_ascii_track_ids(values) or all(map(is_track_id, values))
+
+
+def placeholder(position: int) -> str:
+    """Returns the id that a node gets in place of a faulty candidate's."""
+    return f"(faulty candidate {position})"
 
 
 class Candidates:
@@ -54,7 +66,7 @@ class Candidates:
         relevances = self.relevances
         if not max(relevances.values(), default=math.inf) <= RELEVANCE_MAX:
             return False
-        return _are_ascii_track_ids(relevances) or all(map(is_track_id, relevances))
+        return are_track_ids(relevances)
 
     def sendable(self) -> dict[str, float]:
         """Returns the 500 most relevant candidates, with a placeholder for each that a node would refuse or misplace.
@@ -69,7 +81,7 @@ class Candidates:
         sent = {}
         for position, (track, relevance) in enumerate(relevances.items()):
             is_faulty = relevance > RELEVANCE_MAX or not is_track_id(track)
-            sent[f"(faulty candidate {position})" if is_faulty else track] = min(relevance, RELEVANCE_MAX)
+            sent[placeholder(position) if is_faulty else track] = min(relevance, RELEVANCE_MAX)
         return sent
 
     def shortlist(self, count: int, lifted: Collection[str]) -> dict[str, float]:
@@ -96,6 +108,19 @@ def best_first(values: Mapping[str, float]) -> dict[str, float]:
 def clamped(relevance: float) -> float:
     """Returns the nearest valid relevance. NaN counts as 0."""
     return min(relevance, RELEVANCE_MAX) if relevance > 0 else 0.0
+
+
+def sum_without_pins(relevances: Iterable[float]) -> float:
+    """Returns the summed relevance of a slate, as a node computes it for the listener cost.
+
+    It leaves out relevances above the valid range, and then the tracks in the better half that dwarf all less relevant
+    ones. Either would hide what promotion costs the other tracks.
+    """
+    ranked = sorted((clamped(relevance) for relevance in relevances if not relevance > RELEVANCE_MAX), reverse=True)
+    for pins in range(len(ranked) // 2, 0, -1):
+        if ranked[pins] > 0 and ranked[pins - 1] > PIN_RATIO * ranked[pins]:
+            return math.fsum(ranked[pins:])
+    return math.fsum(ranked)
 
 
 def _are_ascii_track_ids(values: Collection[str]) -> bool:

@@ -86,6 +86,7 @@ class Client:
         self._calls = _Calls(self._nodes)
 
     build_slate = _blocking(SlateCalls.build_slate)
+    build_own_slate = _blocking(SlateCalls.build_own_slate)
     promote = _blocking(ScoreCalls.promote)
     offers = _blocking(ScoreCalls.offers)
     slots = _blocking(ScoreCalls.slots)

@@ -18,7 +18,7 @@ from andante.v1.score_pb2 import BuildSlateRequest, ScoreRequest
 PROBE_PAUSE_S = 0.25
 # A dry run takes the same path through a node as a real request, but does not count as traffic.
 PROBE = ScoreRequest(listener_id="probe", surface="probe", market="ZZ", track_ids=["a"], relevances=[1], dry_run=True)
-# A call with a shorter deadline or a larger request may fail on a healthy cluster. No valid request is larger.
+# A call with a shorter deadline or a larger request may fail on a healthy cluster.
 ORDINARY_DEADLINE_S = 0.25
 ORDINARY_BYTES_MAX = 128 << 10
 

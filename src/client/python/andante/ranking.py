@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import islice
 
-from andante.candidates import best_first, clamped
+from andante.candidates import best_first, clamped, sum_without_pins
 from andante.errors import AndanteError
 from andante.v1.score_pb2 import CLAIM_STATUS_PLACED, ClaimResult, Offer, Placement, ScoreRequest
 
@@ -166,7 +166,6 @@ class Ranking:
             tracks = self._tracks(lifted)
         placements = {track: self._placed[track] for track in tracks if track in lifted}
         used, played = {*placements, *held_out}, set(tracks)
-        total = self._sum(self._organic)
         return Slate(
             tracks=tracks,
             placements=placements,
@@ -174,7 +173,7 @@ class Ranking:
             refused=dict(self._refused),
             unused=[placement for track, placement in self._placed.items() if track not in used],
             displaced=[track for track in self._organic if track not in played],
-            listener_cost=1 - self._sum(tracks) / total if total else 0.0,
+            listener_cost=self._listener_cost(tracks),
             offers=list(self._given),
         )
 
@@ -245,6 +244,13 @@ class Ranking:
 
     def _chosen(self, ranked: dict[str, float]) -> list[str]:
         return list(self._choose(ranked) if callable(self._choose) else islice(ranked, self._choose))
+
+    def _listener_cost(self, tracks: list[str]) -> float:
+        lost = self._sum(self._organic) - self._sum(tracks)
+        total = sum_without_pins(self._relevances.get(track, 0.0) for track in self._organic)
+        if lost > total:
+            return 1.0
+        return lost / total if total else 0.0
 
     def _sum(self, tracks: Iterable[str]) -> float:
         return math.fsum([clamped(self._relevances.get(track, 0.0)) for track in tracks])

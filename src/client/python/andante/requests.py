@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from numbers import Integral
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import grpc
 
 from andante.candidates import CANDIDATES_MAX
 from andante.errors import InvalidRequestError
-from andante.history import ListenerHistory
-from andante.v1.score_pb2 import BuildSlateRequest, ScoreRequest
+from andante.history import History, ListenerHistory
+from andante.v1.score_pb2 import BuildSlateRequest, PromotionHistory, ScoreRequest
 
 ARM_MAX = 65_535
 COUNT_MAX = 2**32 - 1
@@ -32,7 +32,7 @@ def packed_request(kind: type[Request], relevances: Mapping[str, float], **field
             raise TypeError(f"{name} must be an integer, but is None")
         if not 0 <= fields[name] <= limit:
             raise ValueError(f"{name} must be from 0 to {limit}, but is {fields[name]}")
-    fields["skipped_track_ids"] = _listed(fields["skipped_track_ids"])
+    fields["skipped_track_ids"] = listed("skipped_track_ids", fields["skipped_track_ids"])
     try:
         return kind(track_ids=list(relevances), relevances=list(relevances.values()), **fields)
     except (TypeError, ValueError):
@@ -45,10 +45,11 @@ def packed_request(kind: type[Request], relevances: Mapping[str, float], **field
         raise
 
 
-def _listed(skipped_track_ids: Iterable[str]) -> list[str]:
-    if isinstance(skipped_track_ids, str):
-        raise TypeError("skipped_track_ids must be a collection of track ids, but is a single string")
-    return list(skipped_track_ids)
+def listed(name: str, track_ids: Iterable[str]) -> list[str]:
+    """Lists the track ids of an argument. A single string would silently become a list of letters."""
+    if isinstance(track_ids, str):
+        raise TypeError(f"{name} must be a collection of track ids, but is a single string")
+    return list(track_ids)
 
 
 def check_texts(**fields: Any) -> None:
@@ -64,10 +65,23 @@ def check_texts(**fields: Any) -> None:
             raise error from None
 
 
-def listeners_past(history: ListenerHistory | None, promoted: int, skipped: Iterable[str]) -> tuple[int, set[str]]:
-    """Returns the number of a listener's recent promotions, and their skipped tracks."""
+class Past(NamedTuple):
+    """What a request says about a listener's past. Only a `History` gives it `promotions`."""
+
+    promoted_recently: int
+    skipped: set[str]
+    promotions: PromotionHistory | None
+
+
+def listeners_past(history: History | ListenerHistory | None, promoted: int, skipped: Iterable[str]) -> Past:
+    """Combines the arguments that describe a listener's past."""
     if history is None:
-        return promoted, set(_listed(skipped))
+        return Past(promoted, set(listed("skipped_track_ids", skipped)), None)
+    if isinstance(history, History):
+        if promoted:
+            raise ValueError("give either history or promoted_recently")
+        all_skipped = {*history.skipped_track_ids, *listed("skipped_track_ids", skipped)}
+        return Past(history.promoted_recently, all_skipped, history.to_message())
     if promoted or skipped:
         raise ValueError("give either history or promoted_recently and skipped_track_ids")
-    return history.promoted_recently, set(history.skipped_track_ids)
+    return Past(history.promoted_recently, set(history.skipped_track_ids), None)

@@ -13,7 +13,7 @@ import grpc
 
 from andante.candidates import CANDIDATES_MAX, Candidates, clamped
 from andante.errors import AndanteError, InvalidRequestError, RefusedError, TransientError, UnknownFateError, too_old
-from andante.history import ListenerHistory
+from andante.history import History, ListenerHistory
 from andante.hold_out import is_held_out
 from andante.itemized import REPORT, REVERSE
 from andante.names import ADDRESSES_MAX
@@ -57,7 +57,7 @@ class ScoreCalls:
         model: str = "",
         arm: int = 0,
         organic_depth: int = 0,
-        history: ListenerHistory | None = None,
+        history: History | ListenerHistory | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         hold_out_share: float = 0.0,
@@ -77,8 +77,9 @@ class ScoreCalls:
         Of more than 500 candidates, only the most relevant 500 can be promoted. A candidate with an invalid id or
         relevance is ranked but never promoted. At most the cluster's promoted share of the slate is promoted.
 
-        Pass the listener's `history`, or else `promoted_recently` and `skipped_track_ids`. With `only_moved=False`, the
-        request does not name its slate, so the node protects no track.
+        Pass the listener's `history`, or else `promoted_recently` and `skipped_track_ids`. With a `History`, any node
+        can apply the frequency caps, and `skipped_track_ids` adds to its skips. With `only_moved=False`, the request
+        does not name its slate, so the node protects no track.
 
         With a `hold_out_share` above 0, `is_held_out` decides whether the listener is held out, and the claims of both
         groups count for `lift`. A held-out listener gets the slate without promotion, and the offers that it would have
@@ -91,7 +92,8 @@ class ScoreCalls:
         """
         if hold_out_share and hold_out:
             raise ValueError("give either hold_out_share or hold_out, because the share decides who is held out")
-        promoted_recently, skipped = listeners_past(history, promoted_recently, skipped_track_ids)
+        past = listeners_past(history, promoted_recently, skipped_track_ids)
+        skipped = past.skipped
         candidates = Candidates(relevances)
         relevances = candidates.relevances
         # With a plain length, few tracks can be in the slate. A custom rule may choose any, so it gets all of them.
@@ -117,7 +119,8 @@ class ScoreCalls:
                 slate_length=min(len(plain.tracks), len(sent)) if only_moved else 0,
                 cutoff=_cutoff(relevances, plain.tracks) if only_moved and callable(choose) else 0.0,
                 organic_depth=min(organic_depth, CANDIDATES_MAX),
-                promoted_recently=promoted_recently,
+                promoted_recently=past.promoted_recently,
+                history=past.promotions,
                 skipped_track_ids=[track for track in sent if track in skipped] if skipped else [],
                 request_id=request_id,
             )
@@ -136,6 +139,7 @@ class ScoreCalls:
             results = await self.claim(
                 wanted,
                 slate_size=len(plain.tracks),
+                history=history,
                 promoted_recently=promoted_recently,
                 hold_out=hold_out,
                 measures_lift=measures_lift,
@@ -151,11 +155,14 @@ class ScoreCalls:
         # The limit on listener cost is meant for the listeners who get promotion.
         if callable(choose) and not hold_out:
             self._usages.add(surface, model, reply, slate)
-        # The access token may lack the role for reports. The money of these placements then returns when they expire.
-        if slate.unused:
-            with suppress(RefusedError):
-                await self.report([not_used(placement) for placement in slate.unused], score_deadline_s)
+        await self._release(slate.unused, score_deadline_s)
         return slate
+
+    async def _release(self, placements: Sequence[Placement], deadline_s: float) -> None:
+        # The access token may lack the role for reports. The money of these placements then returns when they expire.
+        if placements:
+            with suppress(RefusedError):
+                await self.report([not_used(placement) for placement in placements], deadline_s)
 
     async def _score_or_begin_outage(self, request: ScoreRequest, deadline_s: float) -> ScoreResponse:
         try:
@@ -182,6 +189,7 @@ class ScoreCalls:
         slate_length: int = 0,
         cutoff: float = 0.0,
         organic_depth: int = 0,
+        history: History | ListenerHistory | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         model: str = "",
@@ -201,6 +209,7 @@ class ScoreCalls:
                 that they move into the slate, and the slate's tracks of running campaigns get protecting offers.
             cutoff: If you have rules of your own, the lowest relevance in the slate that they build without promotion.
             organic_depth: This number of the most relevant candidates gets no paid offer.
+            history: The listener's promotions and skips, as in `promote`. Pass it to `claim` too.
             promoted_recently: The listener's recent promoted tracks and hold-outs, for the cluster's `listener_cap`.
             skipped_track_ids: Up to 500 tracks that the listener has skipped. They are not promoted.
             model: The name of the model that computed the relevances.
@@ -213,9 +222,14 @@ class ScoreCalls:
             UnavailableError: No node replied within the deadline.
             RefusedError: The request was refused.
         """
+        promotions = None
+        if history is not None:
+            promoted_recently, skipped, promotions = listeners_past(history, promoted_recently, skipped_track_ids)
+            skipped_track_ids = [track for track in relevances if track in skipped]
         request = packed_request(
             ScoreRequest,
             relevances,
+            history=promotions,
             offers=True,
             listener_id=listener_id,
             surface=surface,
@@ -286,6 +300,7 @@ class ScoreCalls:
         offers: Iterable[Offer | bytes],
         *,
         slate_size: int = 0,
+        history: History | ListenerHistory | None = None,
         promoted_recently: int = 0,
         hold_out: bool = False,
         measures_lift: bool = False,
@@ -302,6 +317,7 @@ class ScoreCalls:
             offers: The offers to claim. If there are none, no call is made.
             slate_size: The number of tracks in the slate. The call then places at most the cluster's promoted share of
                 them, and earlier offers go first. Zero sets no limit.
+            history: The history that `offers` got. It replaces `promoted_recently`.
             promoted_recently: The listener's recent promoted tracks and hold-outs, for the cluster's `listener_cap`.
             hold_out: Claims for a hold-out group. The placements never bill, and you must not lift their tracks.
             measures_lift: Says that this listener could have been held out, so that the placements count for `lift`.
@@ -318,10 +334,12 @@ class ScoreCalls:
         hold_ms = duration_to_ms("hold", hold)
         if not quotes:
             return []
+        past = listeners_past(history, promoted_recently, ())
         request = ClaimRequest(
             quotes=quotes,
             slate_size=slate_size,
-            promoted_recently=promoted_recently,
+            history=past.promotions,
+            promoted_recently=past.promoted_recently,
             hold_out=hold_out,
             measures_lift=measures_lift,
             hold_out_share=hold_out_share,

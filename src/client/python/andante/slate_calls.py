@@ -1,23 +1,25 @@
-"""The call for a finished slate. Both clients run this code."""
+"""The calls for a finished slate. Both clients run this code."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
 import grpc
 
 from andante.candidates import CANDIDATES_MAX, Candidates
-from andante.errors import AndanteError, TransientError
-from andante.history import ListenerHistory
+from andante.errors import AndanteError, TransientError, too_old
+from andante.history import History, ListenerHistory
 from andante.hold_out import is_held_out
 from andante.names import ADDRESSES_MAX
 from andante.nodes import Nodes
+from andante.own_slate import own_slate_lists
 from andante.ranking import Slate
-from andante.requests import check_texts, listeners_past, packed_request
-from andante.retry import Effect, repeat
-from andante.score_calls import CLAIM_DEADLINE_S, ScoreCalls
+from andante.requests import check_texts, listed, listeners_past, packed_request
+from andante.retry import Deadline, Effect, repeat
+from andante.score_calls import CLAIM_DEADLINE_S, SCORE_DEADLINE_S, ScoreCalls
 from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, ClaimResult
 from andante.v1.score_pb2_grpc import SlateServiceStub
 
@@ -40,7 +42,7 @@ class SlateCalls(ScoreCalls):
         model: str = "",
         arm: int = 0,
         organic_depth: int = 0,
-        history: ListenerHistory | None = None,
+        history: History | ListenerHistory | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         hold_out_share: float = 0.0,
@@ -61,7 +63,7 @@ class SlateCalls(ScoreCalls):
         """
         if length < 0:
             raise ValueError(f"length must be at least 0, but is {length}")
-        promoted_recently, skipped = listeners_past(history, promoted_recently, skipped_track_ids)
+        past = listeners_past(history, promoted_recently, skipped_track_ids)
         candidates = Candidates(relevances)
         texts = {
             "listener_id": listener_id,
@@ -74,7 +76,6 @@ class SlateCalls(ScoreCalls):
             **texts,
             "arm": arm,
             "organic_depth": organic_depth,
-            "promoted_recently": promoted_recently,
             "hold_out_share": hold_out_share,
         }
         if 0 < length <= CANDIDATES_MAX and candidates.are_valid():
@@ -86,7 +87,9 @@ class SlateCalls(ScoreCalls):
                     BuildSlateRequest,
                     sent,
                     slate_length=min(length, len(sent)),
-                    skipped_track_ids=[track for track in skipped if track in sent],
+                    history=past.promotions,
+                    promoted_recently=past.promoted_recently,
+                    skipped_track_ids=[track for track in past.skipped if track in sent],
                     hold_out=bool(hold_out_share) and is_held_out(listener_id, hold_out_share, hold_out_salt),
                     **fields,
                 )
@@ -98,12 +101,92 @@ class SlateCalls(ScoreCalls):
         return await self.promote(
             relevances,
             length,
-            skipped_track_ids=skipped,
+            history=history,
+            promoted_recently=promoted_recently,
+            # The argument may be an iterator that is used up.
+            skipped_track_ids=past.skipped.difference(history.skipped_track_ids) if history else past.skipped,
             hold_out_salt=hold_out_salt,
             score_deadline_s=deadline_s / 2,
             claim_deadline_s=deadline_s / 2,
             **fields,
         )
+
+    async def build_own_slate(
+        self,
+        relevances: Mapping[str, float],
+        tracks: Iterable[str],
+        *,
+        listener_id: str,
+        surface: str,
+        market: str,
+        pinned: Iterable[str] = (),
+        model: str = "",
+        arm: int = 0,
+        organic_depth: int = 0,
+        history: History | ListenerHistory | None = None,
+        promoted_recently: int = 0,
+        skipped_track_ids: Iterable[str] = (),
+        hold_out_share: float = 0.0,
+        hold_out_salt: str = "",
+        request_id: str = "",
+        deadline_s: float = CLAIM_DEADLINE_S,
+    ) -> Slate:
+        """Adds promotion to a finished slate. A promoted track replaces the least relevant one, and no other moves.
+
+        If the call fails or the node is older than 0.8.0, the result has your tracks unchanged, and its `error` says
+        why. The other arguments mean the same as in `build_slate`.
+
+        Args:
+            relevances: The relevances of the slate's tracks and of the further candidates, in any order.
+            tracks: Your slate, in the order of play. A track without a valid id or relevance is never displaced.
+            pinned: The tracks of the slate that must stay. They count in no listener cost.
+
+        Raises:
+            ValueError: An option is out of range or contradicts another one, or the client is closed.
+        """
+        own = listed("tracks", tracks)
+        pins = listed("pinned", pinned)
+        past = listeners_past(history, promoted_recently, skipped_track_ids)
+        deadline = Deadline(self._nodes, deadline_s)
+        if not own:
+            return Slate([])
+        try:
+            check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
+            self._outage.check()
+            sent, sent_pins = own_slate_lists(own, pins, Candidates(relevances).relevances)
+            request = packed_request(
+                BuildSlateRequest,
+                sent,
+                own_slate=True,
+                pinned_track_ids=sent_pins,
+                slate_length=len(own),
+                listener_id=listener_id,
+                surface=surface,
+                market=market,
+                model=model,
+                arm=arm,
+                organic_depth=organic_depth,
+                history=past.promotions,
+                promoted_recently=past.promoted_recently,
+                skipped_track_ids=[track for track in past.skipped if track in sent],
+                hold_out_share=hold_out_share,
+                hold_out=bool(hold_out_share) and is_held_out(listener_id, hold_out_share, hold_out_salt),
+                request_id=request_id,
+            )
+            reply = await self._build_or_begin_outage(request, deadline_s)
+            slate = _slate(reply)
+            if not reply.kept_own_slate:
+                issued = [*slate.placements.values(), *slate.held_out.values()]
+                await self._release(issued, min(deadline.left_s(), SCORE_DEADLINE_S))
+                raise too_old("own slates")
+        except AndanteError as error:
+            self._log_first_refusal(error)
+            return Slate(own, error=error)
+        # The reply has placeholders for faulty tracks, so only the promoted ones are taken from it.
+        for position, track in enumerate(slate.tracks):
+            if track in slate.placements:
+                own[position] = track
+        return replace(slate, tracks=own)
 
     async def _request_slate(self, request: BuildSlateRequest, deadline_s: float) -> BuildSlateResponse:
         # Only the reply that is played can bill, so a lost one may be requested again.

@@ -1,4 +1,4 @@
-"""A small radio ranker that uses Andante's offers, and two campaigns that promote its tracks.
+"""A small radio ranker with a diversity rule, and two campaigns that promote its tracks.
 
 Start a node with `andante node`, then run `python ranker.py`. For another cluster, set ANDANTE_ADDR, ANDANTE_CA and
 ANDANTE_TOKEN. The access token needs the roles score, outcome and campaign. If the cluster has credit limits, as after
@@ -16,7 +16,7 @@ from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 
-from andante import Client, ListenerHistory, OutcomeBatcher, Slate, from_micros, last_report, not_used, status_name
+from andante import Client, History, OutcomeBatcher, Slate, from_micros, last_report, not_used, status_name
 from andante.v1.outcome_pb2 import OutcomeResult
 from andante.v1.score_pb2 import Placement
 
@@ -32,16 +32,16 @@ def predict(listener: str) -> dict[str, float]:
     return {track: taste.betavariate(2, 4) for track in ARTIST_OF}
 
 
-def diverse(ranked: dict[str, float]) -> list[str]:
-    """Builds the slate from the candidates, which come best first. It takes only one track of each artist."""
-    best_of_artist: dict[int, str] = {}
-    for track in ranked:
-        best_of_artist.setdefault(ARTIST_OF[track], track)
-    return list(best_of_artist.values())[:SLATE_LENGTH]
+def best_of_each_artist(relevances: dict[str, float]) -> dict[str, float]:
+    """Keeps one track of each artist, best first. Any of them can then enter the slate without repeating an artist."""
+    best: dict[int, str] = {}
+    for track in sorted(relevances, key=relevances.__getitem__, reverse=True):
+        best.setdefault(ARTIST_OF[track], track)
+    return {track: relevances[track] for track in best.values()}
 
 
 def play(
-    mood: random.Random, slate: Slate, history: ListenerHistory, outcomes: OutcomeBatcher
+    mood: random.Random, slate: Slate, history: History, outcomes: OutcomeBatcher
 ) -> list[tuple[Placement, Future[OutcomeResult]]]:
     """Stands in for your player. It notes the skips, sends one event for each placement and returns the receipts."""
     reached = slate.tracks[: mood.randint(5, SLATE_LENGTH)]
@@ -52,6 +52,7 @@ def play(
     for track, placement in slate.placements.items():
         if track not in reached:
             event = not_used(placement)
+            history.record_not_used(placement)
         elif track in skipped:
             event = last_report(placement, timedelta(seconds=4), skipped=True)
         else:
@@ -77,21 +78,24 @@ def serve(client: Client, listeners: int, deadline_s: float) -> Counter[str]:
     """Plays one slate in each visit of each listener. Returns the micros that were billed to each campaign."""
     receipts, mood = [], random.Random(1)
     # Stands in for your store of listeners.
-    histories: defaultdict[str, ListenerHistory] = defaultdict(ListenerHistory)
+    histories: defaultdict[str, History] = defaultdict(History)
     with OutcomeBatcher(client) as outcomes:
         for listener in [f"listener-{number}" for number in range(listeners)] * VISITS:
             history, now = histories[listener], datetime.now(timezone.utc)
             history.forget(promotions_before=now - timedelta(days=1), skips_before=now - timedelta(days=30))
-            # This requests offers, applies the diversity rule, and claims the tracks that a boost moved into the slate.
-            slate = client.promote(
-                predict(listener),
-                choose=diverse,
+            relevances = best_of_each_artist(predict(listener))
+            # The radio opens with the listener's favourite, and plays the other tracks in an order of its own.
+            seed, *others = list(relevances)[:SLATE_LENGTH]
+            mood.shuffle(others)
+            slate = client.build_own_slate(
+                relevances,
+                [seed, *others],
+                pinned=[seed],
                 history=history,
                 listener_id=listener,
                 surface="radio",
                 market="SE",
-                score_deadline_s=deadline_s,
-                claim_deadline_s=max(deadline_s, 1.0),
+                deadline_s=deadline_s,
             )
             if slate.error:
                 logging.warning("%s gets a slate without promotion: %s", listener, slate.error)
@@ -110,7 +114,7 @@ def serve(client: Client, listeners: int, deadline_s: float) -> Counter[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--listeners", type=int, default=50, help="the number of listeners (default: 50)")
-    parser.add_argument("--deadline-s", type=float, default=0.25, help="the deadline for offers (default: 0.25)")
+    parser.add_argument("--deadline-s", type=float, default=1.0, help="the deadline for a slate (default: 1)")
     args = parser.parse_args()
 
     ca_file = os.environ.get("ANDANTE_CA")

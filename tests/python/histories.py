@@ -1,0 +1,99 @@
+"""What a history keeps, and which requests carry it."""
+
+import unittest
+from datetime import datetime, timedelta, timezone
+
+import grpc
+from mocks import DEADLINE_S, Asyncio, Blocking
+from slates import OPTIONS, RELEVANCES, offers, placed
+
+from andante import History, ListenerHistory, Slate
+from andante.v1.score_pb2 import BuildSlateResponse, ClaimResponse, Placement, ScoreResponse
+
+WHO = {"listener_id": "anna", "surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
+NOW = datetime.fromtimestamp(1_800_000_000, timezone.utc)
+MILLISECOND = timedelta(milliseconds=1)
+# The Rust tests have the same text.
+STORED = (
+    '{"campaigns":["spring","summer"],"times_ms":[1800000000000,1800000000000],'
+    '"token_hashes":[3398926610,1042540566],"recent_from_ms":0,"skipped_ms":{"d":1800000000000}}'
+)
+
+
+def slate(promoted, held_out):
+    return Slate(
+        ["t"], {"t": Placement(campaign=promoted, token=b"a")}, {"u": Placement(campaign=held_out, token=b"b")}
+    )
+
+
+class Histories(unittest.TestCase):
+    def test_a_history_keeps_what_the_caps_need_and_drops_what_was_not_used(self):
+        history = History()
+        history.record(slate("spring", "summer"), NOW)
+        history.record_skip("d", NOW)
+        self.assertEqual((history.to_json(), history.promoted_recently), (STORED, 2))
+
+        history.forget(NOW + MILLISECOND, NOW + MILLISECOND)
+        self.assertEqual((history.promoted_recently, history.skipped_track_ids), (0, []))
+        self.assertEqual(history.to_message().campaigns, ["spring", "summer"])
+        self.assertEqual(History.from_json(history.to_json()), history)
+
+        history.record_not_used(b"a")
+        history.record_not_used(Placement(token=b"a"))
+        history.record(slate("x", "y"), NOW + timedelta(days=7))
+        self.assertEqual(history.to_message().campaigns, ["summer", "x", "y"])
+        history.record(slate("x", "y"), NOW + timedelta(days=7) + MILLISECOND)
+        self.assertEqual(history.to_message().campaigns, ["x", "y", "x", "y"])
+
+    def test_a_full_history_drops_its_oldest_promotions(self):
+        history = History()
+        for later_ms in reversed(range(1_010)):
+            history.record(slate("x", "y"), NOW + later_ms * MILLISECOND)
+        times_ms = history.to_message().times_ms
+        self.assertEqual((len(times_ms), times_ms[0]), (2_000, 1_800_000_000_010))
+
+    def test_bad_entries_are_refused_when_they_are_added_or_loaded(self):
+        history = History()
+        too_early = datetime.fromtimestamp(1_800_000, timezone.utc)
+        self.assertRaises(ValueError, history.record, slate("x", "y"), too_early)
+        self.assertRaises(ValueError, history.record, slate("x", ""), NOW)
+        self.assertRaises(ValueError, history.record_skip, "t", too_early)
+        self.assertEqual(history, History())
+        for text, cause in [
+            (ListenerHistory().to_json(), "stored ListenerHistory"),
+            ("[]", "must have the lists"),
+            (STORED[:40], "line 1"),
+            (STORED.replace("[1800000000000,", "[1800000000,"), "1800000000 is not a plausible time"),
+            (STORED.replace("[1800000000000,", "[null,"), "None is not a plausible time"),
+            (STORED.replace("[1800000000000,", "[1800000000001,"), "ascending"),
+            (STORED.replace("[1800000000000,", "["), "the same length"),
+            (STORED.replace('"spring"', "7"), "7 is not the name"),
+        ]:
+            with self.subTest(text), self.assertRaisesRegex(ValueError, cause):
+                History.from_json(text)
+
+
+class Requests(Blocking):
+    def test_an_empty_history_is_sent_and_a_listener_history_is_not(self):
+        client, requests = self.serve(BuildSlateResponse())
+        for history in [History(), ListenerHistory([1]), None]:
+            client.build_slate(RELEVANCES, 2, history=history, **WHO)
+        self.assertEqual([request.HasField("history") for request in requests], [True, False, False])
+
+    def test_every_request_and_every_claim_carries_the_history(self):
+        offered = [ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[placed("c")])]
+        kept = BuildSlateResponse(kept_own_slate=True)
+        client, requests = self.serve(kept, grpc.StatusCode.UNIMPLEMENTED, *offered * 3)
+        history = History.from_json(STORED)
+        past = {"history": history, "skipped_track_ids": ["a"]}
+        client.build_own_slate(RELEVANCES, ["b", "a"], **past, **WHO)
+        client.build_slate(RELEVANCES, 2, **past, **WHO)
+        client.promote(RELEVANCES, 2, **past, **OPTIONS)
+        client.claim(client.offers(RELEVANCES, **past, **WHO).offers, history=history, deadline_s=DEADLINE_S)
+        self.assertEqual([(sent.history, sent.promoted_recently) for sent in requests], [(history.to_message(), 2)] * 8)
+        skipped = [sorted(sent.skipped_track_ids) for sent in requests if hasattr(sent, "skipped_track_ids")]
+        self.assertEqual(skipped, [["a", "d"]] * 5)
+
+
+class AsyncRequests(Asyncio, Requests):
+    pass
