@@ -28,6 +28,8 @@ final class BuiltSlates {
     public static void main(String[] args) throws Exception {
         check((node, request, deadline) -> node.client.buildSlate(request, 2, HOLD_OUT, deadline));
         check((node, request, deadline) -> node.client.buildSlateAsync(request, 2, HOLD_OUT, deadline).join());
+        Histories.check();
+        OwnSlates.check();
         Callers.check();
         System.out.println("passed");
     }

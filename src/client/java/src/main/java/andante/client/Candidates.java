@@ -23,6 +23,11 @@ final class Candidates {
         return relevance > Ranking.RELEVANCE_MAX || !isTrackId(trackId);
     }
 
+    /** Returns the id that a node gets in place of a faulty candidate's. */
+    static String placeholder(int position) {
+        return "(faulty candidate " + position + ")";
+    }
+
     /**
      * Keeps the 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace. The
      * placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
@@ -38,7 +43,7 @@ final class Candidates {
         Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
         for (int i = 0; i < sent.getTrackIdsCount(); i++) {
             if (isFaulty(sent.getTrackIds(i), sent.getRelevances(i))) {
-                sent.setTrackIds(i, "(faulty candidate " + i + ")");
+                sent.setTrackIds(i, placeholder(i));
                 sent.setRelevances(i, Math.min(sent.getRelevances(i), Ranking.RELEVANCE_MAX));
             } else if (skipped.remove(sent.getTrackIds(i))) {
                 sent.addSkippedTrackIds(sent.getTrackIds(i));

@@ -55,11 +55,11 @@ public record ClaimOptions(
         return new ClaimOptions(holdOut, hold, size, measuresLift, promotedRecently, holdOutShare);
     }
 
-    ClaimRequest request(List<Offer> offers) {
+    ClaimRequest.Builder request(List<Offer> offers) {
         ClaimRequest.Builder request = ClaimRequest.newBuilder().setHoldOut(holdOut).setHoldMs(hold.toMillis());
         request.setSlateSize(slateSize).setMeasuresLift(measuresLift).setPromotedRecently(promotedRecently);
         request.setHoldOutShare(holdOutShare);
         offers.forEach(offer -> request.addQuotes(offer.getQuote()));
-        return request.build();
+        return request;
     }
 }

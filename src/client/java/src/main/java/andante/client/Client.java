@@ -8,6 +8,7 @@ import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeServiceGrpc;
+import andante.v1.Placement;
 import andante.v1.ReportRequest;
 import andante.v1.ReversalResult;
 import andante.v1.ReverseRequest;
@@ -35,6 +36,7 @@ import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.EnumSet;
 import java.util.HashSet;
@@ -253,7 +255,7 @@ public final class Client implements AutoCloseable {
      * cutoff or a faulty candidate, or the slate is longer than 500 tracks.
      */
     public Slate buildSlate(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
-        return new SlateCall(this, request, size, holdOut, deadline).run();
+        return SlateCall.sorted(this, request, size, holdOut, deadline).run();
     }
 
     /** Calls {@link #buildSlateAsync(RankRequest, int, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
@@ -263,7 +265,37 @@ public final class Client implements AutoCloseable {
 
     /** Like {@link #buildSlate(RankRequest, int, HoldOut, Duration)}, but does not block. */
     public CompletableFuture<Slate> buildSlateAsync(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
-        return new SlateCall(this, request, size, holdOut, deadline).start();
+        return SlateCall.sorted(this, request, size, holdOut, deadline).start();
+    }
+
+    /** Calls {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
+    public Slate buildOwnSlate(RankRequest request, int size, Collection<String> pinned, HoldOut holdOut) {
+        return buildOwnSlate(request, size, pinned, holdOut, CLAIM_DEADLINE);
+    }
+
+    /**
+     * Adds promotion to a finished slate, which is the first {@code size} candidates in their order. A promoted track
+     * is one of the further candidates, and takes the position of the least relevant track. No other track moves. The
+     * {@code pinned} tracks of the slate are never displaced, and neither is one with an invalid id or relevance.
+     *
+     * <p>If the call fails or the node is older than 0.8.0, you get your slate unchanged, and {@link Slate#error()}
+     * says why. The request's cutoff is not used.
+     */
+    public Slate buildOwnSlate(
+            RankRequest request, int size, Collection<String> pinned, HoldOut holdOut, Duration deadline) {
+        return SlateCall.own(this, request, size, pinned, holdOut, deadline).run();
+    }
+
+    /** Like {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut)}, but does not block. */
+    public CompletableFuture<Slate> buildOwnSlateAsync(
+            RankRequest request, int size, Collection<String> pinned, HoldOut holdOut) {
+        return buildOwnSlateAsync(request, size, pinned, holdOut, CLAIM_DEADLINE);
+    }
+
+    /** Like {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut, Duration)}, but does not block. */
+    public CompletableFuture<Slate> buildOwnSlateAsync(
+            RankRequest request, int size, Collection<String> pinned, HoldOut holdOut, Duration deadline) {
+        return SlateCall.own(this, request, size, pinned, holdOut, deadline).start();
     }
 
     /** Calls {@link #slate(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
@@ -324,8 +356,11 @@ public final class Client implements AutoCloseable {
         ClaimOptions options = holdOut.claimOptions(sent.getListenerId())
             .withSlateSize(Math.min(size, organic.tracks().size()))
             .withPromotedRecently(sent.getPromotedRecently());
-        List<ClaimResult> claims = claimOffers(shortlist.movedInto(size), options, claimDeadline);
-        return new Promotion(reply.getOffersList(), shortlist, claims);
+        ClaimRequest.Builder claim = options.request(shortlist.movedInto(size));
+        if (sent.hasHistory()) {
+            claim.setHistory(sent.getHistory());
+        }
+        return new Promotion(reply.getOffersList(), shortlist, claimAny(claim, claimDeadline));
     }
 
     private ScoreResponse scoreUnlessDown(ScoreRequest request, Duration deadline) {
@@ -376,7 +411,21 @@ public final class Client implements AutoCloseable {
      * @throws StatusRuntimeException as described for {@link #claim(ClaimRequest, Duration)}
      */
     public List<ClaimResult> claimOffers(List<Offer> offers, ClaimOptions options, Duration deadline) {
-        return offers.isEmpty() ? List.of() : claim(options.request(offers), deadline).getResultsList();
+        return claimAny(options.request(offers), deadline);
+    }
+
+    /**
+     * Like {@link #claimOffers(List, ClaimOptions, Duration)}, for the offers of a request that had this history. It
+     * replaces the options' number of recent promotions.
+     */
+    public List<ClaimResult> claimOffers(List<Offer> offers, History history, ClaimOptions options, Duration deadline) {
+        ClaimRequest.Builder request = options.withPromotedRecently(history.promotedRecently()).request(offers);
+        return claimAny(request.setHistory(history.toMessage()), deadline);
+    }
+
+    /** Makes no call for a request without quotes. */
+    private List<ClaimResult> claimAny(ClaimRequest.Builder request, Duration deadline) {
+        return request.getQuotesCount() == 0 ? List.of() : claim(request.build(), deadline).getResultsList();
     }
 
     /** Calls {@link #score(ScoreRequest, Duration)} with {@link #SCORE_DEADLINE}. */
@@ -484,6 +533,21 @@ public final class Client implements AutoCloseable {
                     .withDeadlineAfter(FLUSH_MS, TimeUnit.MILLISECONDS)
                     .report(ReportRequest.newBuilder().setFlush(true).build());
             }
+        });
+    }
+
+    /** Reports placements as not used. It does not wait or retry, because their tokens expire in any case. */
+    void release(List<Placement> placements) {
+        if (placements.isEmpty()) {
+            return;
+        }
+        ReportRequest.Builder request = ReportRequest.newBuilder();
+        placements.forEach(placement -> request.addEvents(Events.notUsed(placement.getToken())));
+        // The caller's own gRPC call may end before this one.
+        Context.current().fork().run(() -> {
+            var unused = OutcomeServiceGrpc.newFutureStub(channel)
+                .withDeadlineAfter(REPORT_DEADLINE.toMillis(), TimeUnit.MILLISECONDS)
+                .report(request.build());
         });
     }
 

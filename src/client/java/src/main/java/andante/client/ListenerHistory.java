@@ -12,6 +12,8 @@ import java.util.Map;
  * example as JSON, and pass it to {@link RankRequest#history(ListenerHistory)}. It is immutable and never reads a
  * clock.
  *
+ * <p>It has no campaigns, so the cluster counts for the frequency caps. New programs should use {@link History}.
+ *
  * @param promotedMs the time of each promoted track or hold-out, in UTC milliseconds
  * @param skippedMs the time of the latest skip of each track, in UTC milliseconds
  */
@@ -25,12 +27,17 @@ public record ListenerHistory(List<Long> promotedMs, Map<String, Long> skippedMs
     /** Copies the latest entries. */
     public ListenerHistory {
         promotedMs = promotedMs.stream().sorted().skip(Math.max(0, promotedMs.size() - ENTRIES_MAX)).toList();
+        skippedMs = latestSkips(skippedMs);
+    }
+
+    /** Copies as many of the latest skips as a request takes. */
+    static Map<String, Long> latestSkips(Map<String, Long> skippedMs) {
         Map<String, Long> latest = new HashMap<>();
         skippedMs.entrySet().stream()
             .sorted(Map.Entry.<String, Long>comparingByValue().thenComparing(Map.Entry.comparingByKey()))
             .skip(Math.max(0, skippedMs.size() - ENTRIES_MAX))
             .forEach(skip -> latest.put(skip.getKey(), skip.getValue()));
-        skippedMs = Map.copyOf(latest);
+        return Map.copyOf(latest);
     }
 
     /** Returns the number of promoted tracks and hold-outs that have not been forgotten. */

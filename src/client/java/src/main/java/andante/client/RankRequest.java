@@ -11,6 +11,9 @@ import java.util.Set;
 /** A listener and the tracks that the caller is considering. It is not thread-safe. */
 public final class RankRequest {
     private final ScoreRequest.Builder request;
+    /** The request has the skipped tracks of both these lists, whichever was set first. */
+    private List<String> givenSkips = List.of();
+    private List<String> historySkips = List.of();
 
     /** Copies a request that has been built. */
     RankRequest(ScoreRequest built) {
@@ -65,13 +68,30 @@ public final class RankRequest {
 
     /** Sets the tracks that the listener has skipped. They are not promoted. */
     public RankRequest skippedTrackIds(Collection<String> trackIds) {
-        request.clearSkippedTrackIds().addAllSkippedTrackIds(trackIds.stream().filter(Candidates::isTrackId).toList());
-        return this;
+        givenSkips = trackIds.stream().filter(Candidates::isTrackId).toList();
+        return mergeSkips();
     }
 
-    /** Takes the recent promotions and the skipped tracks from the listener's history. */
+    /**
+     * Sends the listener's promotions with the request and with its claim, so that any node can apply the frequency
+     * caps. The history also sets {@link #promotedRecently(int)}, and adds to {@link #skippedTrackIds(Collection)}.
+     */
+    public RankRequest history(History history) {
+        request.setHistory(history.toMessage());
+        historySkips = history.skippedTrackIds();
+        return promotedRecently(history.promotedRecently()).mergeSkips();
+    }
+
+    /** Takes the number of recent promotions and the skipped tracks from a history without campaigns. */
     public RankRequest history(ListenerHistory history) {
+        request.clearHistory();
+        historySkips = List.of();
         return promotedRecently(history.promotedRecently()).skippedTrackIds(history.skippedTrackIds());
+    }
+
+    private RankRequest mergeSkips() {
+        request.clearSkippedTrackIds().addAllSkippedTrackIds(givenSkips).addAllSkippedTrackIds(historySkips);
+        return this;
     }
 
     /** Names the model that computed the relevances. */

@@ -56,6 +56,8 @@ public final class Ranking {
 
     /** The highest relevance that a node accepts. */
     static final double RELEVANCE_MAX = 1_000_000;
+    /** A track that is more than this many times as relevant as the next one is taken for pinned. */
+    private static final double PIN_RATIO = 20;
 
     private final List<Track> tracks;
     /** The protecting offers by their tracks. */
@@ -265,7 +267,23 @@ public final class Ranking {
 
     private static double listenerCost(List<Track> slate, List<Track> organic) {
         double lost = sum(without(organic, slate)) - sum(without(slate, organic));
-        return lost > 0 ? lost / sum(organic) : 0;
+        return lost > 0 ? Math.min(1, lost / sumWithoutPins(organic)) : 0;
+    }
+
+    /**
+     * Returns the summed relevance of a slate that is sorted by relevance, as a node computes it. It leaves out
+     * relevances above the valid range, and then the tracks in the better half that dwarf all later ones. Either would
+     * hide what promotion costs the other tracks.
+     */
+    private static double sumWithoutPins(List<Track> slate) {
+        List<Track> valid = slate.stream().filter(track -> !(track.relevance() > RELEVANCE_MAX)).toList();
+        for (int pins = valid.size() / 2; pins > 0; pins--) {
+            double next = valid.get(pins).relevance();
+            if (next > 0 && valid.get(pins - 1).relevance() > PIN_RATIO * next) {
+                return sum(valid.subList(pins, valid.size()));
+            }
+        }
+        return sum(valid);
     }
 
     private static List<Track> without(List<Track> tracks, List<Track> removed) {

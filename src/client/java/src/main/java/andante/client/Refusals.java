@@ -69,7 +69,8 @@ final class Refusals {
             .anyMatch(violation -> text(violation, 1).equals(name));
     }
 
-    private static StatusRuntimeException tooOld(String feature, Throwable cause) {
+    /** Returns the error for a node that lacks a feature. The cause may be null. */
+    static StatusRuntimeException tooOld(String feature, Throwable cause) {
         String text =
             "the node runs an older version of Andante, which does not support " + feature + ". Upgrade every node";
         return Status.FAILED_PRECONDITION.withDescription(text).withCause(cause).asRuntimeException();

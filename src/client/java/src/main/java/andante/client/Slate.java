@@ -34,6 +34,13 @@ public record Slate(
         return tracks.stream().flatMap(track -> track.placement().stream()).filter(p -> !p.getHoldOut()).toList();
     }
 
+    /** Returns all placements that have a token, with the hold-outs. */
+    List<Placement> issued() {
+        List<Placement> issued = new ArrayList<>(placements());
+        issued.addAll(heldOut);
+        return issued;
+    }
+
     Slate withError(StatusRuntimeException cause) {
         return new Slate(tracks, displaced, heldOut, listenerCost, Optional.of(cause));
     }

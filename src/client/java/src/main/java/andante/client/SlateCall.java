@@ -9,6 +9,7 @@ import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import io.grpc.stub.StreamObserver;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.ArrayBlockingQueue;
@@ -36,23 +37,38 @@ final class SlateCall {
     private final HoldOut holdOut;
     private final Duration deadline;
     private final Time left;
+    /** It is present if the slate must keep the ranker's order, which rules out offers and claims. */
+    private final Optional<OwnSlate> own;
     private final Optional<BuildSlateRequest> request;
     private final CompletableFuture<Slate> result = new CompletableFuture<>();
 
-    SlateCall(Client client, RankRequest given, int size, HoldOut holdOut, Duration deadline) {
+    private SlateCall(
+            Client client, ScoreRequest given, int size, Optional<OwnSlate> own, HoldOut holdOut, Duration deadline) {
         this.client = client;
-        this.given = given.toScoreRequest();
+        this.given = given;
+        this.own = own;
         this.size = size;
         this.holdOut = holdOut;
         this.deadline = deadline;
         left = new Time(deadline);
-        request = SlateMessages.request(this.given, size, holdOut);
+        request = own.isPresent() ? own.get().request(holdOut) : SlateMessages.request(given, size, holdOut);
+    }
+
+    static SlateCall sorted(Client client, RankRequest request, int size, HoldOut holdOut, Duration deadline) {
+        return new SlateCall(client, request.toScoreRequest(), size, Optional.empty(), holdOut, deadline);
+    }
+
+    static SlateCall own(
+            Client client, RankRequest request, int size, Collection<String> pinned, HoldOut holdOut,
+            Duration deadline) {
+        ScoreRequest given = request.toScoreRequest();
+        return new SlateCall(client, given, size, Optional.of(new OwnSlate(given, size, pinned)), holdOut, deadline);
     }
 
     /** Makes the call on this thread. */
     Slate run() {
         if (request.isEmpty()) {
-            return withOffers();
+            return own.isPresent() ? own.get().unsent() : withOffers();
         }
         try {
             client.outage.check(client);
@@ -62,7 +78,7 @@ final class SlateCall {
         try {
             return answered(repeat(request.get()));
         } catch (StatusRuntimeException e) {
-            return e.getStatus().getCode() == Status.Code.UNIMPLEMENTED ? withOffers() : failed(e);
+            return needsOffers(e) ? withOffers() : failed(e);
         }
     }
 
@@ -83,6 +99,9 @@ final class SlateCall {
 
     /** Makes the call without blocking this thread. */
     CompletableFuture<Slate> start() {
+        if (request.isEmpty() && own.isPresent()) {
+            return CompletableFuture.completedFuture(own.get().unsent());
+        }
         try {
             client.outage.check(client);
             request.ifPresentOrElse(this::attempt, this::startWithOffers);
@@ -125,11 +144,15 @@ final class SlateCall {
         if (pauseMs >= 0) {
             Runnable again = Context.current().wrap(() -> attempt(sent));
             CompletableFuture.delayedExecutor(pauseMs, TimeUnit.MILLISECONDS, Runnable::run).execute(again);
-        } else if (error.getStatus().getCode() == Status.Code.UNIMPLEMENTED) {
+        } else if (needsOffers(error)) {
             startWithOffers();
         } else {
             result.complete(failed(error));
         }
+    }
+
+    private boolean needsOffers(StatusRuntimeException error) {
+        return own.isEmpty() && error.getStatus().getCode() == Status.Code.UNIMPLEMENTED;
     }
 
     private void startWithOffers() {
@@ -155,16 +178,28 @@ final class SlateCall {
 
     private Slate answered(BuildSlateResponse reply) {
         client.outage.recordAnswer();
-        return SlateMessages.slate(given, reply);
+        if (own.isPresent() && reply.getKeptOwnSlate()) {
+            return own.get().promoted(reply);
+        }
+        Slate sorted = SlateMessages.slate(given, reply, given.getTrackIdsCount() > Candidates.MAX);
+        if (own.isEmpty()) {
+            return sorted;
+        }
+        client.release(sorted.issued());
+        return withoutPromotion(Refusals.tooOld("own slates", null));
     }
 
     private Slate failed(StatusRuntimeException last) {
-        StatusRuntimeException error = client.explained(last);
+        StatusRuntimeException error =
+            client.explained(own.isPresent() ? Refusals.explainMethod(last, "own slates") : last);
         client.outage.recordFailure(client, error, request.orElseThrow(), deadline, Client.CLAIM_DEADLINE);
         return withoutPromotion(error);
     }
 
     private Slate withoutPromotion(StatusRuntimeException error) {
+        if (own.isPresent()) {
+            return own.get().unchanged().withError(error);
+        }
         return Slate.of(new RankRequest(given).withoutOffers().shortlist(size, List.of()), size).withError(error);
     }
 }

@@ -10,6 +10,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
+import java.util.function.Function;
 
 /** Writes the request of BuildSlate and reads its reply. */
 final class SlateMessages {
@@ -29,6 +30,11 @@ final class SlateMessages {
         ScoreRequest sent = given.getTrackIdsCount() > Candidates.MAX
             ? Candidates.sendable(given, new RankRequest(given).withoutOffers())
             : given;
+        return Optional.of(message(sent, length, holdOut).build());
+    }
+
+    /** Returns the request for a slate of this length from candidates that a node accepts. */
+    static BuildSlateRequest.Builder message(ScoreRequest sent, int length, HoldOut holdOut) {
         Set<String> skipped = new HashSet<>(sent.getSkippedTrackIdsList());
         BuildSlateRequest.Builder request = BuildSlateRequest.newBuilder()
             .setRequestId(sent.getRequestId())
@@ -47,20 +53,22 @@ final class SlateMessages {
         if (!skipped.isEmpty()) {
             sent.getTrackIdsList().stream().filter(skipped::contains).forEach(request::addSkippedTrackIds);
         }
-        return Optional.of(request.build());
+        if (sent.hasHistory()) {
+            request.setHistory(sent.getHistory());
+        }
+        return request;
     }
 
-    static Slate slate(ScoreRequest given, BuildSlateResponse reply) {
-        List<Ranking.Track> tracks = reply.getTracksList().stream().map(track -> ranked(given, track)).toList();
-        List<Ranking.Track> displaced = reply.getDisplacedList().stream().map(track -> ranked(given, track)).toList();
+    /** With {@code isTrimmed}, the node did not get all candidates, so its positions are not those of the request. */
+    static Slate slate(ScoreRequest given, BuildSlateResponse reply, boolean isTrimmed) {
+        Function<SlateTrack, Ranking.Track> ranked = track -> ranked(given, track, isTrimmed);
+        List<Ranking.Track> tracks = reply.getTracksList().stream().map(ranked).toList();
+        List<Ranking.Track> displaced = reply.getDisplacedList().stream().map(ranked).toList();
         return new Slate(tracks, displaced, reply.getHeldOutList(), reply.getListenerCost(), Optional.empty());
     }
 
-    private static Ranking.Track ranked(ScoreRequest given, SlateTrack track) {
-        // Of too many candidates, the node has got only the most relevant ones.
-        int candidate = given.getTrackIdsCount() > Candidates.MAX
-            ? given.getTrackIdsList().indexOf(track.getTrackId())
-            : track.getCandidate();
+    private static Ranking.Track ranked(ScoreRequest given, SlateTrack track, boolean isTrimmed) {
+        int candidate = isTrimmed ? given.getTrackIdsList().indexOf(track.getTrackId()) : track.getCandidate();
         Optional<Placement> placement = track.hasPlacement() ? Optional.of(track.getPlacement()) : Optional.empty();
         Optional<Offer> offer = placement.map(placed -> Offer.newBuilder()
             .setCandidate(track.getCandidate())

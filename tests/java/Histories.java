@@ -1,0 +1,116 @@
+import andante.client.ClaimOptions;
+import andante.client.History;
+import andante.client.HoldOut;
+import andante.client.ListenerHistory;
+import andante.client.RankRequest;
+import andante.client.Slate;
+import andante.v1.BuildSlateRequest;
+import andante.v1.BuildSlateResponse;
+import andante.v1.ClaimResponse;
+import andante.v1.Offer;
+import andante.v1.Placement;
+import andante.v1.ScoreResponse;
+import com.google.protobuf.ByteString;
+import io.grpc.Status;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+
+/** Checks what a history keeps, and which requests carry it. */
+final class Histories {
+    private static final Duration DEADLINE = Retries.DEADLINE;
+    private static final Instant NOW = Instant.ofEpochSecond(1_800_000_000);
+    private static final History HISTORY = History.EMPTY.with(slate("spring", "summer"), NOW).withSkip("b", NOW);
+
+    static void check() throws Exception {
+        keepsWhatTheCapsNeed();
+        refusesBadEntries();
+        isSent();
+    }
+
+    private static void keepsWhatTheCapsNeed() {
+        History history = HISTORY.forgetting(NOW.plusMillis(1), NOW.plusMillis(1));
+        Retries.check(List.of(HISTORY.promotedRecently(), history.promotedRecently()), List.of(2, 0));
+        Retries.check(history.skippedTrackIds(), List.of());
+        Retries.check(campaigns(history), "spring summer");
+
+        Instant weekLater = NOW.plus(Duration.ofDays(7));
+        history = history.withNotUsed(token("spring")).withNotUsed(token("spring")).with(slate("x"), weekLater);
+        Retries.check(campaigns(history), "summer x");
+        Retries.check(campaigns(history.with(slate("y"), weekLater.plusMillis(1))), "x y");
+
+        History full = History.EMPTY;
+        for (int laterMs = 1_009; laterMs >= 0; laterMs--) {
+            full = full.with(slate("x", "y"), NOW.plusMillis(laterMs));
+        }
+        Retries.check(full.promotions().size(), 2_000);
+        Retries.check(full.promotions().get(0).timeMs(), NOW.toEpochMilli() + 10);
+    }
+
+    private static void refusesBadEntries() {
+        Instant inSeconds = Instant.ofEpochMilli(NOW.getEpochSecond());
+        List<Runnable> mistakes = List.of(
+            () -> HISTORY.with(slate("x"), inSeconds),
+            () -> HISTORY.with(slate(""), NOW),
+            () -> HISTORY.withSkip("t", inSeconds),
+            () -> new History.Promotion("x", NOW.getEpochSecond(), 0),
+            () -> new History(List.of(), 0, Map.of("t", NOW.getEpochSecond())),
+            // A JSON mapper makes this call for a stored ListenerHistory.
+            () -> new History(null, 0, Map.of()));
+        for (Runnable mistake : mistakes) {
+            try {
+                mistake.run();
+                throw new AssertionError("mistake " + mistakes.indexOf(mistake) + " was accepted");
+            } catch (IllegalArgumentException e) {
+                Retries.check(e.getMessage().startsWith("the listener's history is invalid"), true);
+            }
+        }
+    }
+
+    private static void isSent() throws Exception {
+        BuildSlateResponse built = BuildSlateResponse.getDefaultInstance();
+        try (Prepared node = new Prepared(built, built, built)) {
+            node.client.buildSlate(request().history(History.EMPTY), 1, HoldOut.NONE, DEADLINE);
+            node.client.buildOwnSlate(request().history(History.EMPTY), 1, List.of(), HoldOut.NONE, DEADLINE);
+            node.client.buildSlate(request().history(ListenerHistory.EMPTY), 1, HoldOut.NONE, DEADLINE);
+            Retries.check(node.slates.stream().map(BuildSlateRequest::hasHistory).toList(), List.of(true, true, false));
+        }
+        // An older node gets the history with the request for offers and with the claim.
+        Offer offer = Offer.newBuilder().setTrackId("c").setScore(1).build();
+        ScoreResponse offered = ScoreResponse.newBuilder().addOffers(offer).build();
+        ClaimResponse claimed = ClaimResponse.getDefaultInstance();
+        try (Prepared node = new Prepared(Status.UNIMPLEMENTED, offered, claimed, claimed)) {
+            node.client.buildSlate(request().history(HISTORY).skippedTrackIds(List.of("a")), 1, HoldOut.NONE, DEADLINE);
+            node.client.claimOffers(List.of(offer), HISTORY, ClaimOptions.DEFAULT, DEADLINE);
+            Retries.check(node.slates.get(0).getHistory(), HISTORY.toMessage());
+            Retries.check(node.scores.get(0).getHistory(), HISTORY.toMessage());
+            Retries.check(node.scores.get(0).getSkippedTrackIdsList(), List.of("a", "b"));
+            for (int i = 0; i < 2; i++) {
+                Retries.check(node.claims.get(i).getHistory(), HISTORY.toMessage());
+                Retries.check(node.claims.get(i).getPromotedRecently(), 2);
+            }
+        }
+    }
+
+    private static RankRequest request() {
+        return new RankRequest("anna", "radio", "SE").add("a", 1.0).add("b", 0.9).add("c", 0.8);
+    }
+
+    /** Returns a slate with a hold-out of each campaign. */
+    private static Slate slate(String... campaigns) {
+        List<Placement> heldOut = List.of(campaigns).stream()
+            .map(campaign -> Placement.newBuilder().setCampaign(campaign).setToken(token(campaign)).build())
+            .toList();
+        return new Slate(List.of(), List.of(), heldOut, 0, Optional.empty());
+    }
+
+    private static ByteString token(String campaign) {
+        return ByteString.copyFromUtf8(campaign);
+    }
+
+    private static String campaigns(History history) {
+        return String.join(" ", history.toMessage().getCampaignsList());
+    }
+}
