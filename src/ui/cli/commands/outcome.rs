@@ -39,8 +39,8 @@ const SHORT_MS: u64 = 1_000;
   andante claim --json QUOTE | andante outcome - --kind impression
   andante outcome --file events.csv")]
 pub(crate) struct Args {
-    /// The tokens of the placements, as printed by `andante claim` or `andante score --slots`. With `-`, the command
-    /// reads the output of `andante claim --json` from standard input. Required unless --file is given.
+    /// The tokens of the placements, as printed by `andante score --build-slate` or `andante claim`. With `-`, the command
+    /// reads the --json output of either from standard input. Required unless --file is given.
     #[arg(required_unless_present = "file", value_name = "TOKEN")]
     tokens: Vec<String>,
     /// What happened to the placements. Required unless --file is given.
@@ -167,14 +167,14 @@ fn typed_tokens(typed: &[String]) -> Result<Vec<String>, String> {
     Ok(tokens)
 }
 
-/// The tokens in the output of `andante claim --json`.
+/// The tokens in the output of `andante claim --json`, or those of the promoted tracks in a slate.
 fn claimed_tokens(text: &str) -> Result<Vec<String>, String> {
     let document = Document::new(text);
     let read = || -> Result<Vec<String>, JsonError> {
         let mut tokens = Vec::new();
         for reply in document.values()? {
-            let [results] = reply.fields(["results"])?;
-            for result in results.map(Node::items).transpose()?.unwrap_or_default() {
+            let [results, tracks] = reply.fields(["results", "tracks"])?;
+            for result in results.or(tracks).map(Node::items).transpose()?.unwrap_or_default() {
                 if let [Some(placement)] = result.fields(["placement"])?
                     && let Ok([Some(token)]) = placement.fields(["token"])
                 {
@@ -185,7 +185,7 @@ fn claimed_tokens(text: &str) -> Result<Vec<String>, String> {
         Ok(tokens)
     };
     let tokens = read().ok().filter(|tokens| !tokens.is_empty());
-    tokens.ok_or_else(|| "standard input has no placement. Pipe in the output of `andante claim --json`".to_owned())
+    tokens.ok_or_else(|| "standard input has no placement. Pipe in the output of `andante claim --json` or `andante score --build-slate --json`".to_owned())
 }
 
 /// The highest code of a report's results is the command's.
@@ -250,9 +250,11 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_taken_from_the_placements_of_claims() {
+    fn tokens_are_taken_from_the_placements_of_claims_and_slates() {
         let claim = r#"{"results": [{"status": "EXPIRED"}, {"status": "PLACED", "placement": {"token": "-_8AAQ"}}]}"#;
         assert_eq!(claimed_tokens(&format!("{claim}\n{claim}")), Ok(vec!["-_8AAQ".to_owned(); 2]));
+        let slate = r#"{"tracks": [{"placement": null}, {"placement": {"token": "-_8AAQ"}}], "displaced": []}"#;
+        assert_eq!(claimed_tokens(slate), Ok(vec!["-_8AAQ".to_owned()]));
         for other in ["", "placement of a", r#"{"results": [{"status": "EXPIRED"}]}"#] {
             assert!(claimed_tokens(other).is_err_and(|why| why.contains("andante claim --json")), "{other}");
         }

@@ -1,5 +1,7 @@
 //! `andante score`.
 
+mod slate;
+mod slate_view;
 pub(super) mod view;
 
 use std::{mem::take, path::PathBuf, process::ExitCode};
@@ -23,6 +25,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Options of `andante score`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.1 --slate-length 1 --build-slate
+  andante score --listener anna --market SE --candidate seed:0.2,b:1,nl-01:0.9 --slate-length 2 --own-slate --pinned seed
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers --slate-length 1
   andante score --listener anna --market SE --candidate nl-01:0.9 --offers --explain
   andante score --file request.json --json")]
@@ -45,6 +49,16 @@ pub(crate) struct Args {
         required_unless_present = "file"
     )]
     candidates: Vec<Candidates>,
+    /// Get the finished slate of --slate-length tracks, as a ranker does. Each promoted track has a token for `andante
+    /// outcome`, and its price is reserved.
+    #[arg(long)]
+    build_slate: bool,
+    /// Like --build-slate, but the first --slate-length candidates are your slate, and keep their order.
+    #[arg(long)]
+    own_slate: bool,
+    /// The tracks of your own slate that promotion must not displace.
+    #[arg(long = "pinned", value_name = "TRACK,...", value_delimiter = ',', requires = "own_slate")]
+    pinned_track_ids: Vec<String>,
     /// Request offers, which reserve nothing until you claim them. The table ranks the tracks by `boosted`, which is
     /// relevance × (1 + score). With --json, the scores are in `offers`.
     #[arg(long)]
@@ -91,7 +105,8 @@ pub(crate) struct Args {
     /// The name of the model that computed the relevances. Default: none.
     #[arg(long)]
     model: Option<String>,
-    /// Read a ScoreRequest from this JSON file, or from standard input for `-`. Options override the file.
+    /// Read a ScoreRequest from this JSON file, or from standard input for `-`. Options override the file. Its
+    /// `history` has the listener's promotions for the frequency caps, as the lists `campaigns` and `times_ms`.
     #[arg(long, short)]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -101,9 +116,15 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.common.json);
     let request = args.request()?;
-    let answer = args.common.client()?.score(request.clone()).await;
     let packed = ["track_ids", "relevances"].map(|field| (field.to_owned(), "--candidate".to_owned())).to_vec();
     let wording = if args.candidates.is_empty() { wording } else { wording.with_file(&packed) };
+    if args.build_slate || args.own_slate {
+        let pinned = args.pinned_track_ids.iter().map(|track| value::clean(track)).collect();
+        let request = slate::request(request, args.own_slate, pinned)?;
+        slate::build(&args.common.client()?, &request, output, &wording).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let answer = args.common.client()?.score(request.clone()).await;
     let answer = answer.map_err(|error| Failure::from(error).worded(&wording))?;
     output.result(&answer, |answer| view::describe(&request, answer))?;
     if request.slate_length == 0 && request.cutoff == 0.0 {

@@ -3,7 +3,7 @@
 use andante_api::{
     json::token_to_text,
     placement_id,
-    v1::{CampaignDecision, Offer, Placement, ScoreRequest, ScoreResponse},
+    v1::{CampaignDecision, Coverage, Offer, Placement, ScoreRequest, ScoreResponse},
 };
 use andante_client::Ranking;
 use andante_ui_shared::{
@@ -31,13 +31,19 @@ pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> Stri
         let hint = if request.explain { "" } else { ". Add --explain to see why" };
         lines.push(format!("no campaign made an offer{hint}"));
     }
-    let coverage = response.coverage.clone().unwrap_or_default();
-    lines.push(format!("{} of {} shards answered", coverage.shards_answered, coverage.shards_asked));
-    lines.extend(coverage.missing.iter().map(|m| format!("  shard {}: {}", m.shard, why_missing(m.reason()))));
+    lines.extend(coverage(response.coverage.as_ref()));
     if !request.offers && request.slots == 0 {
         lines.push("this is a preview, so nothing can be billed. Add --offers to get offers that you can claim".into());
     }
     lines.join("\n")
+}
+
+/// How many shards answered, and a line for each that did not.
+pub(super) fn coverage(coverage: Option<&Coverage>) -> Vec<String> {
+    let coverage = coverage.cloned().unwrap_or_default();
+    let mut lines = vec![format!("{} of {} shards answered", coverage.shards_answered, coverage.shards_asked)];
+    lines.extend(coverage.missing.iter().map(|m| format!("  shard {}: {}", m.shard, why_missing(m.reason()))));
+    lines
 }
 
 /// A placement with its token on the second line, and its id on the third.
@@ -122,7 +128,7 @@ mod tests {
         let answer = ScoreResponse {
             scores: vec![v1::CandidateScore { track_id: "t1".into(), score: 0.25, campaign: "c".into() }],
             placements: vec![Placement { price_micros: 20_000, ..placed() }],
-            coverage: Some(v1::Coverage {
+            coverage: Some(Coverage {
                 shards_asked: 2,
                 shards_answered: 1,
                 missing: vec![v1::MissingShard { shard: 4, reason: v1::MissingReason::Deadline as i32 }],
@@ -167,7 +173,7 @@ mod tests {
                 relevance_needed: 1.5,
                 ..Default::default()
             }],
-            coverage: Some(v1::Coverage { shards_asked: 2, shards_answered: 2, missing: Vec::new() }),
+            coverage: Some(Coverage { shards_asked: 2, shards_answered: 2, missing: Vec::new() }),
             ..Default::default()
         };
         insta::assert_snapshot!(describe(&ScoreRequest { explain: true, ..(&request).into() }, &answer), @"

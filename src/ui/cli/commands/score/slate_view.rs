@@ -1,0 +1,127 @@
+//! A finished slate, as JSON and as text for people.
+
+use andante_api::v1::{BuildSlateResponse, ClaimStatus, Coverage, Placement, RefusedOffer, SlateTrack};
+use andante_ui_shared::{
+    json,
+    look::{self, in_line},
+};
+use serde::Serialize;
+
+use super::view;
+
+/// The JSON has the names of the API. It has no hold-outs, because the command asks for none.
+#[derive(Debug, Serialize)]
+pub(super) struct Shown<'a> {
+    tracks: Vec<Track<'a>>,
+    displaced: Vec<Track<'a>>,
+    refused: Vec<Refused<'a>>,
+    listener_cost: f64,
+    coverage: Coverage,
+    used_history: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Track<'a> {
+    track_id: &'a str,
+    candidate: u32,
+    relevance: f64,
+    placement: Option<&'a Placement>,
+    owner: &'a str,
+    opt_in: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Refused<'a> {
+    track_id: &'a str,
+    campaign: &'a str,
+    status: ClaimStatus,
+}
+
+impl<'a> Shown<'a> {
+    pub(super) fn of(slate: &'a BuildSlateResponse) -> Self {
+        let track = |track: &'a SlateTrack| Track {
+            track_id: &track.track_id,
+            candidate: track.candidate,
+            relevance: track.relevance,
+            placement: track.placement.as_ref(),
+            owner: &track.owner,
+            opt_in: track.opt_in,
+        };
+        let refused = |offer: &'a RefusedOffer| Refused {
+            track_id: &offer.track_id,
+            campaign: &offer.campaign,
+            status: offer.status(),
+        };
+        Self {
+            tracks: slate.tracks.iter().map(track).collect(),
+            displaced: slate.displaced.iter().map(track).collect(),
+            refused: slate.refused.iter().map(refused).collect(),
+            listener_cost: slate.listener_cost,
+            coverage: slate.coverage.clone().unwrap_or_default(),
+            used_history: slate.used_history,
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let mut table = look::table(["position", "track", "relevance", "campaign"]);
+        for (position, track) in (1..).zip(&self.tracks) {
+            let campaign = track.placement.map(|placement| placement.campaign.clone()).unwrap_or_default();
+            table.add_row([
+                format!("{position}"),
+                track.track_id.to_owned(),
+                format!("{:.4}", track.relevance),
+                campaign,
+            ]);
+        }
+        let mut lines = vec![table.to_string()];
+        lines.extend(self.tracks.iter().filter_map(|track| track.placement).map(view::placement));
+        for Refused { track_id, campaign, status } in &self.refused {
+            lines.push(format!("campaign {campaign} got no token for {}: {}", in_line(track_id), json::name(status)));
+        }
+        if self.displaced.is_empty() {
+            lines.push("no track was promoted. To see why, ask with --offers --explain instead".to_owned());
+        } else {
+            let displaced: Vec<&str> = self.displaced.iter().map(|track| track.track_id).collect();
+            let percent = 100.0 * self.listener_cost;
+            lines.push(format!("displaced {}, at a listener cost of {percent:.1} %", in_line(&displaced.join(", "))));
+        }
+        lines.extend(view::coverage(Some(&self.coverage)));
+        lines.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slate_is_shown_with_its_tokens_refusals_and_cost() {
+        let track = |id: &str, relevance| SlateTrack { track_id: id.into(), relevance, ..Default::default() };
+        let placement =
+            Placement { track_id: "c".into(), campaign: "ep".into(), token: vec![1, 2, 3], ..Default::default() };
+        let slate = BuildSlateResponse {
+            tracks: vec![track("a", 1.0), SlateTrack { placement: Some(placement), ..track("c", 0.8) }],
+            displaced: vec![track("b", 0.9)],
+            refused: vec![RefusedOffer {
+                track_id: "d".into(),
+                campaign: "lp".into(),
+                status: ClaimStatus::NoBudget.into(),
+            }],
+            listener_cost: 0.0526,
+            ..Default::default()
+        };
+        insta::assert_snapshot!(Shown::of(&slate).describe(), @"
+        ┌─────────────────────────────────────────┐
+        │ position   track   relevance   campaign │
+        ╞═════════════════════════════════════════╡
+        │ 1          a       1.0000               │
+        │ 2          c       0.8000      ep       │
+        └─────────────────────────────────────────┘
+        placement of c for campaign ep, billable until 1970-01-01T00:00:00Z
+          token AQID
+        campaign lp got no token for d: NO_BUDGET
+        displaced b, at a listener cost of 5.3 %
+        0 of 0 shards answered
+        ");
+    }
+}
