@@ -1,10 +1,10 @@
 //! The Rust client against a real node, and the gRPC service configuration for other languages.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use andante_api::v1;
 use andante_client::{
-    BatcherConfig, HoldOut, OutcomeBatcher, RankRequest, ScoreRetries, event,
+    BatcherConfig, History, HoldOut, OutcomeBatcher, RankRequest, ScoreRetries, Slate, event,
     v1::{GetLiftRequest, LiftGroup, ReversalStatus, RotateTokenKeysRequest},
 };
 use andante_testkit::cluster::until;
@@ -57,6 +57,38 @@ fn the_rust_client_holds_out_listeners_reverses_plays_and_drops_keys() {
     assert_eq!(reverse(&promoted[2]), (ReversalStatus::NotBilled, 0));
     runtime.block_on(client.rotate_token_keys(RotateTokenKeysRequest { drop_old: true })).expect("drops the keys");
     assert_eq!(reverse(&promoted[1]), (ReversalStatus::InvalidToken, 0));
+}
+
+#[test]
+fn the_rust_client_keeps_its_own_slate_and_reaches_a_cap_by_its_history() {
+    let mode = Mode::counted();
+    let runtime = Runtime::new().expect("a runtime");
+    let cluster = mode.start(1);
+    let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
+    let limits = ["--budget", "10000", "--price", "0.001", "--frequency-cap", "1"];
+    assert!(cluster.command(0, &[&campaign[..], &limits].concat()).status.success());
+    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    let candidates = [("seed", 0.1), ("b", 1.0), ("", 0.2), ("a", 1.4), ("x", 0.99), ("y", 0.99), ("nl-01", 0.98)];
+    let request = RankRequest::new("anna", "radio", "SE", candidates);
+    let build = |history: &History| {
+        runtime.block_on(client.with_history(history).build_own_slate(&request, 4, &["seed"], &HoldOut::default()))
+    };
+    let promoted = |history: &History| {
+        until("a placement", || Some(build(history)).filter(|slate| slate.placements().count() > 0))
+    };
+    let order = |slate: &Slate| slate.tracks.iter().map(|track| track.track_id.clone()).collect::<Vec<_>>();
+
+    let mut history = History::default();
+    let slate = promoted(&history);
+    assert_eq!(order(&slate), ["seed", "nl-01", "", "a"]);
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970");
+    history.record(&slate, now.as_millis() as u64).expect("is valid");
+    let capped = build(&history);
+    assert!(capped.error.is_none(), "{:?}", capped.error);
+    assert_eq!(order(&capped), ["seed", "b", "", "a"]);
+    // The node has stored nothing, so the history alone decides.
+    history.record_not_used(&slate.placements().next().expect("a placement").token);
+    promoted(&history);
 }
 
 #[test]

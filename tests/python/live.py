@@ -14,7 +14,7 @@ from pathlib import Path
 from mocks import DEADLINE_S, Asyncio, Blocking
 
 import andante
-from andante import Client, ListenerHistory, impression, last_report, not_used, saved, status_name
+from andante import Client, History, ListenerHistory, impression, last_report, not_used, saved, status_name
 from andante.v1.campaign_pb2 import DELIVERY_CONDITION_IN_FLIGHT, WatchPacingRequest
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
@@ -108,6 +108,22 @@ class Live(Blocking):
         limits = {"slate_length": 1, "skipped_track_ids": history.skipped_track_ids, "explain": True, **WHO, **PATIENT}
         reply = until(lambda: self.andante.offers({"organic": 1.0, self.name: 0.99}, **limits), lambda r: r.decisions)
         self.assertEqual((list(reply.offers), reply.decisions[0].reason), ([], DECISION_REASON_SKIPPED))
+
+    def test_an_own_slate_keeps_its_order_and_its_history_reaches_the_cap(self):
+        self.andante.create_campaign(self.name, **self.settings, frequency_cap=1, **PATIENT)
+        relevances = {"a": 1.4, "b": 1.0, "x": 0.99, "y": 0.99, self.name: 0.98}
+        own = ["seed", "b", 7, "a"]
+
+        def build(history):
+            return self.andante.build_own_slate(relevances, own, pinned=["seed"], history=history, **WHO, **PATIENT)
+
+        history = History()
+        slate = until(lambda: build(history), lambda s: s.placements or s.error)
+        self.assertEqual((slate.tracks, slate.displaced, slate.error), (["seed", self.name, 7, "a"], ["b"], None))
+        history.record(slate, datetime.now(timezone.utc))
+        self.assertEqual(build(History.from_json(history.to_json())), andante.Slate(own))
+        history.record_not_used(slate.placements[self.name])
+        until(lambda: build(history), lambda s: s.placements)
 
     def test_faulty_input_never_breaks_promote(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
