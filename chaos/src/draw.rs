@@ -14,6 +14,8 @@ const KINDS: std::ops::RangeInclusive<u64> = 4..=7;
 const PAUSES_MS: &[u64] = &[800, 2_000, 2_000, 4_000, 6_000];
 /// Shares of score requests that ask for offers. Every plan has some.
 const OFFERS: &[f64] = &[0.3, 0.5, 0.5, 1.0];
+/// Mean pause between two visits of returning listeners, of all clients together.
+const RETURNING_PAUSE_MS: u64 = 200;
 /// One plan in this many has a mistake of an operator.
 const MISTAKES_ONE_IN: u64 = 3;
 /// One plan in this many has an occasional fault.
@@ -237,6 +239,7 @@ fn load(dice: &Dice) -> Load {
         // Of all clients together, one request in 10 to 20 ms, or fewer that place more: most runs bill some thousand
         // tokens, and requests are what a run costs.
         pause_ms: clients * dice.within(10..=20) * (1 + slots) / 2,
+        returning_pause_ms: clients * RETURNING_PAUSE_MS,
         catches_up: true,
         slots: slots as u32,
         // The pace is that of a flight of ten minutes.
@@ -311,6 +314,8 @@ fn inject(plan: &Plan, dice: &Dice, kinds: &[&dyn Fault]) -> Vec<Injection> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use andante_cluster::placement::REPLICATION;
+
     use super::*;
 
     #[test]
@@ -355,6 +360,8 @@ mod tests {
         let percent = |has: fn(&Plan) -> bool| plans.iter().filter(|plan| has(plan)).count() / 20;
         assert!((75..85).contains(&percent(|plan| plan.load.recommended)));
         assert!((50..60).contains(&percent(|plan| plan.serve_only)));
+        let lacks_replicas = |plan: &Plan| plan.serve_only || plan.nodes as usize > REPLICATION;
+        assert!((70..80).contains(&percent(lacks_replicas)));
         assert!((17..23).contains(&percent(|plan| plan.upgrade.is_some())));
         assert!((15..25).contains(&percent(|plan| plan.accounting.visits > 0)));
     }

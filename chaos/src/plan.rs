@@ -96,7 +96,10 @@ pub struct Load {
     pub hold_ms: u64,
     /// Mean pause between two score requests of a client, milliseconds.
     pub pause_ms: u64,
-    /// Clients shorten that pause while the run has billed too little to count.
+    /// Mean pause between two visits of a client's returning listeners, milliseconds. With 0, there are none.
+    #[serde(default)]
+    pub returning_pause_ms: u64,
+    /// Clients shorten `pause_ms` while the run has billed too little to count.
     #[serde(default)]
     pub catches_up: bool,
     /// Placements requested at once, as slots or as the quotes of one claim.

@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     clock::true_elapsed,
-    events::{Appended, Applied, ClientEvent, Copied, Event, NodeEvent, Stored, Write},
+    events::{Appended, Applied, ClientEvent, Copied, Event, Measured, NodeEvent, Stored, Write},
     markers::Markers,
     report::Violation,
     trace::Trace,
@@ -146,6 +146,11 @@ impl Witness {
         }
         self.line(at_ms, &format!("node-{}: {event}", node + 1));
         self.observe(at_ms, Event::Node(node, event));
+    }
+
+    /// A node's meter of listener cost was read.
+    pub fn measured(&self, measured: &Measured) {
+        self.observe(measured.at_ms, Event::Measured(measured));
     }
 
     /// Most nodes are lost for good. Oracles whose promises need a majority end here.

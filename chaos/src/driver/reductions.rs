@@ -43,6 +43,7 @@ pub(super) fn of(plan: &Plan) -> Vec<Plan> {
     add(edited(plan, |plan| plan.load.balances = false));
     add(edited(plan, |plan| plan.load.restores = false));
     add(edited(plan, |plan| plan.load.offers = 0.0));
+    add(edited(plan, |plan| plan.load.returning_pause_ms = 0));
     add(edited(plan, |plan| plan.load.late_window_ms = 0));
     add(edited(plan, |plan| plan.load.reversed = 0.0));
     add(edited(plan, |plan| plan.load.feed_limit_bytes = 0));

@@ -3,7 +3,10 @@
 use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;
 
-use super::token::TokenId;
+use super::{
+    slates::{Built, Compared},
+    token::TokenId,
+};
 use crate::linearizability::Operation;
 
 /// A request that a client sends, or the reply that it receives. Times are true, simulated milliseconds.
@@ -21,6 +24,17 @@ pub enum ClientEvent<'a> {
         /// When the client received the reply.
         returned_ms: u64,
     },
+    /// A request for a finished slate is about to be sent.
+    Building {
+        /// Position of the node that it goes to.
+        node: usize,
+        /// The request.
+        request: &'a v1::BuildSlateRequest,
+    },
+    /// A finished slate has arrived. The witness has just seen the call as a score request with slots.
+    Built(Built<'a>),
+    /// The second slate of a pair has arrived.
+    Compared(Compared<'a>),
     /// A claim has ended.
     Claimed(Claimed<'a>),
     /// The score reply or claim reply that has just arrived has this placement.

@@ -3,6 +3,7 @@
 mod clients;
 mod nodes;
 mod quote;
+mod slates;
 mod token;
 
 use andante_campaign::book::Book;
@@ -12,7 +13,8 @@ pub use self::{
     clients::{Claimed, ClientEvent, Placed, SelectionChanged},
     nodes::{Appended, Applied, Copied, NodeEvent, Stored, Write},
     quote::QuoteId,
-    token::{AllowanceId, TokenId},
+    slates::{Built, Compared, Measured},
+    token::{AllowanceId, TokenId, has_history},
 };
 
 /// Any event. Nodes are named by their positions.
@@ -28,6 +30,8 @@ pub enum Event<'a> {
     Client(&'a ClientEvent<'a>),
     /// A node's process has started or ended, or its data was lost.
     Node(usize, &'a NodeEvent),
+    /// A node's meter of listener cost was read.
+    Measured(&'a Measured),
     /// Most nodes are lost for good.
     MajorityLost,
 }

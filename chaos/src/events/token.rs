@@ -43,6 +43,11 @@ impl TokenId {
     }
 }
 
+/// Whether a token's frequency cap was counted in the history of its request.
+pub fn has_history(token: &[u8]) -> bool {
+    matches!(token, [3, _, flags, ..] if flags & 0x80 != 0)
+}
+
 /// The number in up to eight bytes.
 pub(super) fn big_endian(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))

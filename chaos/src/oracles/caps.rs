@@ -1,6 +1,7 @@
 //! Frequency caps hold across nodes. No node hands a campaign out to a listener more often than the cap allows. In what the
 //! others handed out it counts all that is a few seconds old, while there are no faults and the shard keeps its leader.
 //! A token that was played counts for the whole window, even if it is a hold-out or its last report freed its money.
+//! So does an unreported token of a campaign with a late window. The oracle `listed-caps` judges requests with a history.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,15 +9,15 @@ use std::{
 };
 
 use andante_api::v1;
-use andante_campaign::{book::Effect, proto};
+use andante_campaign::{book::Effect, proto, token::campaign_key};
 use andante_cluster::{NodeId, ShardId};
 
 use super::{Found, Oracle};
 use crate::{
-    events::{Applied, Claimed, ClientEvent, Placed, QuoteId, TokenId},
+    events::{AllowanceId, Applied, Built, Claimed, ClientEvent, Placed, QuoteId, TokenId, has_history},
     markers::Markers,
     plan::Plan,
-    workloads::campaigns,
+    workloads::campaigns::{self, ALBUM, ALBUM_CAP},
     world::{World, client::Stage},
 };
 
@@ -32,6 +33,7 @@ type Process = (NodeId, u64);
 struct Counted {
     token: TokenId,
     holder: Process,
+    call: u64,
     called_ms: u64,
     returned_ms: u64,
 }
@@ -54,6 +56,12 @@ pub(super) struct Caps {
     /// Tokens that count no longer unless they were played: they were not used, or their allowances have closed.
     released: BTreeSet<TokenId>,
     closed: BTreeSet<(u64, u32, u32)>,
+    /// The allowances of campaigns with a late window.
+    late: BTreeSet<AllowanceId>,
+    /// Their tokens that can bill late, and that nobody has reversed. They still count after the allowance has closed.
+    lasting: BTreeSet<TokenId>,
+    /// The processes of the serve-only node.
+    serve_only: BTreeSet<Process>,
     /// Since when each process has counted the listeners of a shard without a gap.
     counts_since_ms: BTreeMap<(Process, ShardId), u64>,
     /// Since when a process has led each shard.
@@ -79,6 +87,9 @@ impl Caps {
             finished,
             released,
             closed,
+            late: BTreeSet::new(),
+            lasting: BTreeSet::new(),
+            serve_only: BTreeSet::new(),
             counts_since_ms,
             led,
             calm_since_ms,
@@ -86,7 +97,7 @@ impl Caps {
     }
 
     fn placed(&mut self, placed: &Placed<'_>) -> Found {
-        let Placed { listener_id, placement, called_ms, returned_ms, .. } = *placed;
+        let Placed { listener_id, call, placement, has_own_hold, called_ms, returned_ms } = *placed;
         let Some((cap, window_ms)) = campaigns::frequency_cap(self.is_recommended, &placement.campaign) else {
             return Ok(());
         };
@@ -94,6 +105,18 @@ impl Caps {
         let Some(holder) = self.holders.get(&token.allowance()).copied() else {
             return Ok(());
         };
+        if has_history(&placement.token) {
+            if self.serve_only.contains(&holder) {
+                self.markers.hit("capped-token-without-replica");
+            }
+            return Ok(());
+        }
+        if self.serve_only.contains(&holder) {
+            return Err(format!("a serve-only node issued {token:?} without a history, although it cannot count"));
+        }
+        if self.late.contains(&token.allowance()) && !has_own_hold && !placement.hold_out {
+            self.lasting.insert(token);
+        }
         let shard = ShardId(campaigns::shard_of(&placement.campaign, self.shards));
         let Some(counts_since_ms) = self.counts_since_ms.get(&(holder, shard)).copied() else { return Ok(()) };
         let led_since_ms = self.led.get(&shard).map_or(u64::MAX, |(_, since_ms)| *since_ms);
@@ -101,17 +124,18 @@ impl Caps {
         let earlier = self.placed.entry((token.campaign, token.incarnation, listener_id.to_owned())).or_default();
         let counts = |placed: &&Counted| {
             let is_known = if placed.holder == holder {
-                placed.called_ms > counts_since_ms && placed.returned_ms < called_ms
+                placed.called_ms > counts_since_ms && (placed.returned_ms < called_ms || placed.call == call)
             } else {
                 placed.called_ms > shared_since_ms && placed.returned_ms + KNOWN_AFTER_MS < called_ms
             };
-            let is_pending = !self.released.contains(&placed.token) && !self.closed.contains(&placed.token.allowance());
+            let can_bill = !self.closed.contains(&placed.token.allowance()) || self.lasting.contains(&placed.token);
+            let is_pending = can_bill && !self.released.contains(&placed.token);
             is_known
                 && returned_ms < placed.called_ms + window_ms - SLACK_MS
                 && (is_pending || self.played.contains(&placed.token))
         };
         let count = earlier.iter().filter(counts).count();
-        earlier.push(Counted { token, holder, called_ms, returned_ms });
+        earlier.push(Counted { token, holder, call, called_ms, returned_ms });
         if count >= cap as usize {
             return Err(format!(
                 "{} got {} more than {cap} times within {window_ms} ms: again at {called_ms} ms, with {token:?}",
@@ -133,6 +157,27 @@ impl Caps {
         } else if !self.released.contains(&token) && !self.closed.contains(&token.allowance()) {
             self.played.extend(matches!(status, Billed | Recorded | Released).then_some(token));
             self.finished.extend((status == Released).then_some((token, outcome.hold_out)));
+        }
+    }
+
+    /// Marks a promoted slate without the album, if the album's cap is filled by unreported tokens of closed allowances.
+    fn mark_silent(&self, built: &Built<'_>) {
+        let is_of_album = |track: &v1::Candidate| campaigns::of_track(&track.track_id) == Some(ALBUM);
+        let has_others = built.placements().next().is_some();
+        let has_album = built.placements().any(|placement| placement.campaign == ALBUM);
+        if built.reply.used_history || has_album || !has_others || !built.request.candidates.iter().any(is_of_album) {
+            return;
+        }
+        let is_silent = |placed: &&Counted| {
+            let token = &placed.token;
+            self.closed.contains(&token.allowance()) && !self.played.contains(token) && !self.released.contains(token)
+        };
+        let key = campaign_key(ALBUM);
+        let of_album = self.placed.range((key, 0, String::new())..(key, u32::MAX, String::new()));
+        for (_, earlier) in of_album.filter(|((.., listener), _)| *listener == built.request.listener_id) {
+            if earlier.iter().filter(is_silent).count() >= ALBUM_CAP.0 as usize {
+                self.markers.hit("silent-placement-counted-for-cap");
+            }
         }
     }
 
@@ -168,6 +213,9 @@ impl Oracle for Caps {
             match effect {
                 Effect::Granted { key, incarnation, number } => {
                     let campaign = applied.book.campaign(*key);
+                    if campaign.is_some_and(|campaign| campaign.spec.late_window_ms > 0) {
+                        self.late.insert((*key, *incarnation, *number));
+                    }
                     if let Some(allowance) = campaign.and_then(|campaign| campaign.open.get(number)) {
                         let holder = (allowance.holder.node_id, allowance.holder.boot_id);
                         self.holders.insert((*key, *incarnation, *number), holder);
@@ -187,6 +235,12 @@ impl Oracle for Caps {
             _ if self.clocks_are_wrong => {}
             ClientEvent::Placed(placed) => self.placed(placed)?,
             ClientEvent::Claimed(claimed) => self.mark_refusals(claimed),
+            ClientEvent::Built(built) => self.mark_silent(built),
+            ClientEvent::Reversing(token) => {
+                if let Some(token) = TokenId::read(token) {
+                    self.lasting.remove(&token);
+                }
+            }
             _ => {}
         }
         Ok(())
@@ -201,8 +255,12 @@ impl Oracle for Caps {
         if world.stage.now() == Stage::Recovered {
             self.calm_since_ms.get_or_insert(now_ms);
         }
-        for (_, node) in world.serving() {
+        for slot in world.slots() {
+            let Some(node) = slot.running() else { continue };
             let process = (node.info().node_id, node.info().boot_id);
+            if slot.is_serve_only {
+                self.serve_only.insert(process);
+            }
             for shard in node.shards() {
                 if shard.hosts_actors() || shard.local.knows_listeners() {
                     self.counts_since_ms.entry((process, shard.id)).or_insert(now_ms);
@@ -215,5 +273,66 @@ impl Oracle for Caps {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use andante_campaign::token::TOKEN_V2_BYTES;
+
+    use super::*;
+
+    const HOLDER: Process = (1, 1);
+    const ALLOWANCE: AllowanceId = (0, 0, 0);
+
+    fn oracle() -> Caps {
+        let mut oracle = Caps::new(&Plan { shards: 1, ..Plan::default() }, Arc::default());
+        oracle.holders.insert(ALLOWANCE, HOLDER);
+        oracle.counts_since_ms.insert((HOLDER, ShardId(0)), 0);
+        oracle
+    }
+
+    /// Gives one listener a token of the album, in a call that is made at this second.
+    fn place(oracle: &mut Caps, sequence: u8, second: u64, has_history: bool) -> bool {
+        let mut token = vec![0; TOKEN_V2_BYTES];
+        token[0] = 3;
+        token[2] = u8::from(has_history) << 7;
+        token[23] = sequence;
+        let placement = &v1::Placement { campaign: ALBUM.to_owned(), token, ..Default::default() };
+        let called_ms = second * 1_000;
+        let returned_ms = called_ms + 10;
+        let placed =
+            Placed { listener_id: "anna", call: second, placement, has_own_hold: false, called_ms, returned_ms };
+        oracle.placed(&placed).is_ok()
+    }
+
+    #[test]
+    fn a_silent_token_outlasts_its_allowance_only_with_a_late_window_and_until_it_is_released() {
+        for (has_late_window, is_released, holds) in [(false, false, true), (true, false, false), (true, true, true)] {
+            let mut oracle = oracle();
+            oracle.late.extend(has_late_window.then_some(ALLOWANCE));
+            assert!(place(&mut oracle, 0, 1, false) && place(&mut oracle, 1, 2, false));
+            oracle.closed.insert(ALLOWANCE);
+            if is_released {
+                let outcome = proto::Outcome { kind: proto::Kind::NotUsed.into(), ..Default::default() };
+                oracle.settled(&outcome, proto::OutcomeStatus::Released);
+            }
+            assert_eq!(place(&mut oracle, 2, 60, false), holds);
+        }
+    }
+
+    #[test]
+    fn the_tokens_of_one_call_count_and_those_with_a_history_do_not() {
+        let mut oracle = oracle();
+        assert!((0..3).all(|sequence| place(&mut oracle, sequence, 1, true)));
+        assert!(place(&mut oracle, 3, 2, false) && place(&mut oracle, 4, 2, false));
+        assert!(!place(&mut oracle, 5, 2, false));
+    }
+
+    #[test]
+    fn a_serve_only_node_issues_capped_tokens_only_with_a_history() {
+        let mut oracle = oracle();
+        oracle.serve_only.insert(HOLDER);
+        assert!(place(&mut oracle, 0, 1, true) && !place(&mut oracle, 1, 2, false));
     }
 }

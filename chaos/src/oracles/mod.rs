@@ -16,11 +16,16 @@ mod holders;
 mod identities;
 mod late;
 mod linearizable;
+mod listed_caps;
+mod listener_cost;
 mod operations;
 mod opt_ins;
+mod organic;
 mod overspend;
 mod placements;
+mod places;
 mod plays;
+mod positions;
 mod promises;
 mod raft;
 mod replies;
@@ -43,7 +48,7 @@ use parking_lot::Mutex;
 
 pub use self::endings::watch_panics;
 use crate::{
-    events::{Applied, ClientEvent, Event, NodeEvent, Stored},
+    events::{Applied, ClientEvent, Event, Measured, NodeEvent, Stored},
     markers::Markers,
     plan::Plan,
     witness::Verdict,
@@ -100,6 +105,10 @@ pub trait Oracle: Send {
     fn node_event(&mut self, _node: usize, _event: &NodeEvent) -> Found {
         Ok(())
     }
+    /// A node's meter of listener cost was read.
+    fn measured(&mut self, _measured: &Measured) -> Found {
+        Ok(())
+    }
     /// Most nodes are lost for good, and one is to go on without them: what they had acknowledged may be lost. Returns
     /// whether the promise holds nevertheless.
     fn majority_lost(&mut self) -> bool {
@@ -148,6 +157,7 @@ impl Oracles {
             Event::Stored(stored) => self.each(|oracle| oracle.stored(stored)),
             Event::Client(event) => self.each(|oracle| oracle.client_event(event)),
             Event::Node(node, event) => self.each(|oracle| oracle.node_event(node, event)),
+            Event::Measured(measured) => self.each(|oracle| oracle.measured(measured)),
             Event::MajorityLost => {
                 self.0.lock().retain_mut(|oracle| oracle.majority_lost());
                 Ok(())
@@ -192,6 +202,10 @@ fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(placements::Placements::new(plan)),
         Box::new(holders::Holders::new(plan, markers.clone())),
         Box::new(caps::Caps::new(plan, markers.clone())),
+        Box::new(listed_caps::ListedCaps::new(markers.clone())),
+        Box::new(places::Places::new(markers.clone())),
+        Box::new(positions::Positions::new(markers.clone())),
+        Box::new(listener_cost::ListenerCost::new(markers.clone())),
         Box::new(reservations::Reservations::new(markers.clone())),
         Box::new(deadlines::Deadlines::new(plan)),
         Box::new(operations::Operations::new(markers.clone())),

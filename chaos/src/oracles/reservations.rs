@@ -2,6 +2,7 @@
 //!
 //! An allowance issues its tokens in the order of their sequence numbers, so a gap among the tokens that clients have
 //! received shows a token that was issued and lost. Each lost token needs a call at that time that may have lost it.
+//! A token that its node has released is not lost. A node does that if a repeated contest no longer needs the token.
 //! During faults a message can arrive long after its call has ended, so only gaps in calm times are checked.
 
 use std::{
@@ -11,11 +12,11 @@ use std::{
 };
 
 use andante_api::v1::{self, ClaimStatus};
-use andante_campaign::book::Effect;
+use andante_campaign::{book::Effect, proto};
 
 use super::{Found, Oracle, tracks};
 use crate::{
-    events::{AllowanceId, Applied, Claimed, ClientEvent, QuoteId},
+    events::{AllowanceId, Applied, Claimed, ClientEvent, QuoteId, TokenId},
     markers::Markers,
     world::World,
 };
@@ -42,6 +43,8 @@ pub(super) struct Reservations {
     allowances: BTreeMap<AllowanceId, Issued>,
     /// The calls that may have lost one token each, by the campaign's key.
     losses: BTreeMap<u64, Vec<Span>>,
+    /// The tokens that a book has released as not used.
+    released: BTreeSet<TokenId>,
     /// The key of the campaign that has each track.
     keys: BTreeMap<String, u64>,
     /// The seconds in which a node was down or the network was disturbed.
@@ -54,6 +57,7 @@ impl Reservations {
             markers,
             allowances: BTreeMap::new(),
             losses: BTreeMap::new(),
+            released: BTreeSet::new(),
             keys: BTreeMap::new(),
             disturbed_s: BTreeSet::new(),
         }
@@ -96,7 +100,9 @@ impl Reservations {
         let mut next = 0;
         let mut since_ms = issued.granted_ms;
         for (sequence, call) in &issued.tokens {
-            let lost = (sequence - next) as usize;
+            let (campaign, incarnation, number) = allowance;
+            let token = |sequence| TokenId { campaign, incarnation, number, sequence };
+            let lost = (sequence - next) as usize - self.released.range(token(next)..token(*sequence)).count();
             let span = since_ms..=*call.end().max(&since_ms);
             let overlaps = |loss: &&Span| loss.start() <= span.end() && *span.start() <= loss.end() + LATE_MS;
             if lost > 0 && self.is_calm(&span) && losses.iter().filter(overlaps).count() < lost {
@@ -120,6 +126,11 @@ impl Oracle for Reservations {
     fn applied(&mut self, applied: &Applied<'_>) -> Found {
         if !applied.is_first {
             return Ok(());
+        }
+        for (outcome, status) in applied.outcomes() {
+            if outcome.kind() == proto::Kind::NotUsed && status == proto::OutcomeStatus::Released {
+                self.released.insert(outcome.into());
+            }
         }
         let at_ms = applied.at_ms;
         for effect in &applied.book.last_effects().events {
@@ -209,6 +220,17 @@ mod tests {
             returned_ms,
         });
         oracle.clients_finished()
+    }
+
+    #[test]
+    fn a_token_that_its_node_has_released_is_not_lost() {
+        let mut oracle = Reservations::new(Arc::default());
+        oracle.allowances.insert((0, 1, 1), Issued { granted_ms: 0, tokens: BTreeMap::from([(2, 10..=20)]) });
+        let token = |sequence| TokenId { campaign: 0, incarnation: 1, number: 1, sequence };
+        oracle.released.extend([token(0), token(2)]);
+        assert!(oracle.clients_finished().is_err());
+        oracle.released.insert(token(1));
+        assert_eq!(oracle.clients_finished(), Ok(()));
     }
 
     #[test]

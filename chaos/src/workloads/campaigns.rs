@@ -19,6 +19,14 @@ pub const TRACKS: u64 = 3;
 pub(super) const OWNER: &str = "label";
 /// The owner whose opt-in is played. Its tracks are named like those of a campaign of this name.
 pub(super) const OPTED_IN: &str = "indie";
+/// The campaigns of the returning listeners.
+pub const ALBUM: &str = "album";
+/// The campaign that gets the places that the album leaves.
+pub const RUNNER_UP: &str = "runner-up";
+/// The album's frequency cap and its window. It has more tracks than that, and no clock fault ends the window.
+pub const ALBUM_CAP: (u32, u64) = (2, 86_400_000);
+/// No listener reaches the runner-up's frequency cap.
+const RUNNER_UP_CAP: (u32, u64) = (1_000, 60_000);
 /// The strictest frequency cap with the shortest window.
 const STRICT_CAP: (u32, u64) = (1, 60_000);
 /// The frequency cap of the recommended terms.
@@ -61,12 +69,13 @@ pub fn is_permanent(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// The placements per listener that a permanent campaign allows, and their window in milliseconds.
+/// The placements per listener that a campaign allows, and their window in milliseconds.
 pub fn frequency_cap(is_recommended: bool, name: &str) -> Option<(u32, u64)> {
-    if has_strict_cap(name) {
-        Some(STRICT_CAP)
-    } else {
-        (is_recommended && is_permanent(name)).then_some(RECOMMENDED_CAP)
+    match name {
+        ALBUM => Some(ALBUM_CAP),
+        RUNNER_UP => Some(RUNNER_UP_CAP),
+        _ if has_strict_cap(name) => Some(STRICT_CAP),
+        _ => (is_recommended && is_permanent(name)).then_some(RECOMMENDED_CAP),
     }
 }
 

@@ -117,33 +117,37 @@ impl Ranker {
         }
     }
 
-    /// Makes one call, and tells the witness about it. Returns the placement of each quote, or nothing after an error.
-    /// A quote that is listed twice has only one token, which is returned at its first position.
     async fn claim(&self, request: &v1::ClaimRequest) -> Vec<Option<v1::Placement>> {
-        let client = &self.client;
-        let node = self.node;
-        let listener_id = &*self.listener_id;
-        let call = client.next_call();
-        let called_ms = client.true_ms();
-        let answer = client.call_node(node, DEADLINE, request).await;
-        let reply = answer.inspect_err(|status| scores::note_if_unanswered(client, node, called_ms, status)).ok();
-        let position = client.position;
-        let returned_ms = client.true_ms();
-        let claimed =
-            Claimed { client: position, node, listener_id, request, reply: reply.as_ref(), called_ms, returned_ms };
-        client.witness.client_event(&ClientEvent::Claimed(claimed));
-        let mut seen = BTreeSet::new();
-        let results = request.quotes.iter().zip(reply.unwrap_or_default().results);
-        let placements: Vec<_> =
-            results.map(|(quote, result)| result.placement.filter(|_| seen.insert(quote))).collect();
-        for placement in placements.iter().flatten() {
-            if node >= client.plan.nodes as usize {
-                client.witness.markers.hit("serve-only-node-placed");
-            }
-            let placed =
-                Placed { listener_id, call, placement, has_own_hold: request.hold_ms > 0, called_ms, returned_ms };
-            client.witness.client_event(&ClientEvent::Placed(placed));
-        }
-        placements
+        claim_once(&self.client, self.node, &self.listener_id, request).await
     }
+}
+
+/// Makes one call, and tells the witness about it. Returns the placement of each quote, or nothing after an error.
+/// A quote that is listed twice has only one token, which is returned at its first position.
+pub(super) async fn claim_once(
+    client: &Client,
+    node: usize,
+    listener_id: &str,
+    request: &v1::ClaimRequest,
+) -> Vec<Option<v1::Placement>> {
+    let call = client.next_call();
+    let called_ms = client.true_ms();
+    let answer = client.call_node(node, DEADLINE, request).await;
+    let reply = answer.inspect_err(|status| scores::note_if_unanswered(client, node, called_ms, status)).ok();
+    let position = client.position;
+    let returned_ms = client.true_ms();
+    let claimed =
+        Claimed { client: position, node, listener_id, request, reply: reply.as_ref(), called_ms, returned_ms };
+    client.witness.client_event(&ClientEvent::Claimed(claimed));
+    let mut seen = BTreeSet::new();
+    let results = request.quotes.iter().zip(reply.unwrap_or_default().results);
+    let placements: Vec<_> = results.map(|(quote, result)| result.placement.filter(|_| seen.insert(quote))).collect();
+    for placement in placements.iter().flatten() {
+        if node >= client.plan.nodes as usize {
+            client.witness.markers.hit("serve-only-node-placed");
+        }
+        let placed = Placed { listener_id, call, placement, has_own_hold: request.hold_ms > 0, called_ms, returned_ms };
+        client.witness.client_event(&ClientEvent::Placed(placed));
+    }
+    placements
 }

@@ -23,6 +23,7 @@ mod outcomes;
 mod reads;
 mod reports;
 mod restores;
+pub mod returning;
 mod reversals;
 mod scarce;
 mod scores;
@@ -50,6 +51,7 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
             edits::edit(client.clone()),
             reads::read(client.clone()),
             scarce::deliver(client.clone()),
+            Box::pin(returning::listen(client.clone())),
             fresh::serve_all_shards(client.clone()),
         )
     };

@@ -6,7 +6,7 @@ use andante_api::v1;
 use tonic::{Code, Status};
 
 use crate::{
-    events::{ClientEvent, Placed},
+    events::{Built, ClientEvent, Placed},
     world::client::Client,
 };
 
@@ -30,21 +30,41 @@ pub(super) async fn score_once(
     answer
 }
 
-/// Asks a node to build the slate of a request for offers, and returns its placements and hold-outs. The oracles judge
-/// the call as a request for slots, which makes the same promises.
+/// Asks a node to build the slate of a request for offers, and returns its placements and hold-outs.
 pub(super) async fn build_once(
     client: &Client,
     node: usize,
     request: &v1::ScoreRequest,
 ) -> Result<Vec<v1::Placement>, Status> {
-    let call = client.next_call();
-    let called_ms = client.true_ms();
     let hold_out_share = if request.surface == MEASURED_SURFACE { HOLD_OUT_SHARE } else { 0.0 };
     let sent = v1::BuildSlateRequest { hold_out_share, ..v1::BuildSlateRequest::like(request.clone()) };
-    let answer = client.call_node(node, DEADLINE, &sent).await.map(as_slots);
-    let request = v1::ScoreRequest { offers: false, slots: request.slate_length, ..request.clone() };
-    tell_witness(client, node, &request, answer.as_ref().ok(), call, called_ms);
-    Ok(answer.inspect_err(|status| note_if_unanswered(client, node, called_ms, status))?.placements)
+    Ok(as_slots(send_build(client, node, &sent).await?).placements)
+}
+
+/// Makes one call for a finished slate. The oracles also judge it as a request for slots, which makes the same promises.
+pub(super) async fn send_build(
+    client: &Client,
+    node: usize,
+    request: &v1::BuildSlateRequest,
+) -> Result<v1::BuildSlateResponse, Status> {
+    let call = client.next_call();
+    let called_ms = client.true_ms();
+    client.witness.client_event(&ClientEvent::Building { node, request });
+    let answer = client.call_node(node, DEADLINE, request).await;
+    let for_slots = v1::ScoreRequest {
+        offers: false,
+        slots: request.slate_length,
+        // The rules of a sorted slate do not apply to the ranker's own one.
+        slate_length: if request.own_slate { 0 } else { request.slate_length },
+        ..request.clone().into_score_request()
+    };
+    let slots = answer.as_ref().ok().cloned().map(as_slots);
+    tell_witness(client, node, &for_slots, slots.as_ref(), call, called_ms);
+    match &answer {
+        Ok(reply) => client.witness.client_event(&ClientEvent::Built(Built { node, request, reply, called_ms })),
+        Err(status) => note_if_unanswered(client, node, called_ms, status),
+    }
+    answer
 }
 
 /// A score without a placement stands for a token that may have been lost.
@@ -57,6 +77,7 @@ fn as_slots(reply: v1::BuildSlateResponse) -> v1::ScoreResponse {
         placements: reply.placements().chain(&reply.held_out).cloned().collect(),
         slate: reply.tracks.into_iter().map(|track| track.track_id).collect(),
         coverage: reply.coverage,
+        used_history: reply.used_history,
         ..v1::ScoreResponse::default()
     }
 }

@@ -94,6 +94,9 @@ fn register(client: &Client) -> Vec<v1::TrackUpdate> {
     let mut owned: Vec<(String, &str)> = of_label.map(|name| (name, campaigns::OWNER)).collect();
     owned.extend(bookings::names().into_iter().map(|name| (name, bookings::CREDIT_OWNER)));
     owned.push((campaigns::OPTED_IN.to_owned(), campaigns::OPTED_IN));
+    if plan.load.returning_pause_ms > 0 {
+        owned.extend([campaigns::ALBUM, campaigns::RUNNER_UP].map(|name| (name.to_owned(), campaigns::OWNER)));
+    }
     let mut register = Vec::new();
     for (name, owner) in owned {
         for track_id in campaigns::tracks(&name) {

@@ -5,6 +5,7 @@ pub mod client;
 pub mod desk;
 pub mod disks;
 mod extras;
+mod meter;
 pub mod network;
 pub mod node;
 pub mod rpc;

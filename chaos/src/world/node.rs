@@ -28,6 +28,7 @@ use tokio::{sync::Notify, time::sleep};
 use super::{
     addresses::{Addresses, Hints},
     disks::{Disks, Image, Recovering},
+    meter,
     network::SimulatedNetwork,
     sabotage::Sabotage,
     threads::{Pace, Tasks},
@@ -85,6 +86,7 @@ pub struct NodeSlot {
     pub running_level: AtomicU32,
     holds_upgrade: bool,
     serves_labels: bool,
+    is_metered: bool,
     is_stopping: AtomicBool,
     stop: Notify,
     /// Its host's name.
@@ -151,6 +153,7 @@ impl NodeSlot {
             running_level: AtomicU32::new(level),
             holds_upgrade: plan.upgrade == Some(Upgrade::Held),
             serves_labels: plan.accounting.visits > 0,
+            is_metered: plan.load.returning_pause_ms > 0,
             is_stopping: AtomicBool::new(false),
             stop: Notify::new(),
             dice: Arc::new(Dice::new(plan.seed, &name)),
@@ -378,6 +381,7 @@ impl NodeSlot {
         let served = tokio::select! {
             served = serving => served,
             served = serve_labels(&node, &env), if self.serves_labels => served,
+            () = meter::watch(self.position, &node, &self.witness), if self.is_metered => Ok(()),
             () = self.sabotage.apply_to(&node) => Ok(()),
             () = self.sabotage.report_status(self.position, &node) => Ok(()),
         };

@@ -1,0 +1,79 @@
+//! The requests of returning listeners. A slate has seven strong tracks, which no boost can displace, and three weak ones.
+//! The three tracks of the album and one of the runner-up compete for the places of the weak ones.
+
+use andante_api::v1;
+
+use super::listener::Listener;
+use crate::{
+    dice::Dice,
+    workloads::campaigns::{self, ALBUM, RUNNER_UP},
+};
+
+/// Only the finished slates of returning listeners use this surface.
+pub const SURFACE: &str = "returning";
+/// No such slate costs more. Three places lose at most 0.04 each, and the unpinned tracks add up to more than 9.
+pub const COST_MAX: f64 = 0.014;
+/// Both boosts lift a contender above the weak tracks, and neither lifts it above the strong ones.
+pub(super) const BOOST_CAPS: [(&str, f64); 2] = [(ALBUM, 0.2), (RUNNER_UP, 0.08)];
+
+const STRONG_TRACKS: usize = 7;
+const WEAK_TRACKS: usize = 3;
+/// Relevances. Each track of the slate gets up to `SPREAD` more.
+const STRONG: f64 = 1.2;
+const WEAK: f64 = 1.0;
+const SPREAD: f64 = 0.01;
+const LEFT_OUT: f64 = 0.98;
+const EXPLORING: f64 = 0.5;
+/// All contenders are equally relevant, so that the cost of a hold-out does not depend on which one takes which place.
+const CONTENDER: f64 = 0.97;
+const HOLD_OUT_SHARE: f64 = 0.2;
+
+/// A request for a sorted slate or for the ranker's own one.
+pub(super) fn draw(dice: &Dice, listener: &Listener) -> v1::BuildSlateRequest {
+    let levels = [[STRONG; STRONG_TRACKS].as_slice(), &[WEAK; WEAK_TRACKS]].concat();
+    let mut candidates = Vec::new();
+    for (number, level) in dice.several(&levels, levels.len()).into_iter().enumerate() {
+        candidates.push(candidate(format!("organic-{number}"), level + SPREAD * dice.unit()));
+    }
+    candidates.extend(campaigns::tracks(ALBUM).map(|track| candidate(track, CONTENDER)));
+    candidates.push(candidate(campaigns::track(RUNNER_UP, 0), CONTENDER));
+    let mut request = v1::BuildSlateRequest {
+        listener_id: listener.id.clone(),
+        surface: SURFACE.to_owned(),
+        market: "DE".to_owned(),
+        candidates,
+        slate_length: levels.len() as u32,
+        hold_out_share: HOLD_OUT_SHARE,
+        hold_out: Some(listener.is_held_out),
+        history: listener.history(),
+        ..Default::default()
+    };
+    if dice.one_in(2) {
+        make_own(dice, &mut request);
+    }
+    request
+}
+
+/// The ranker pins its first track. It explores with one track that hardly suits the listener, and usually pins that too.
+/// It leaves out two better tracks, and a campaign promotes one of them.
+fn make_own(dice: &Dice, request: &mut v1::BuildSlateRequest) {
+    request.own_slate = true;
+    request.pinned_track_ids.push(request.candidates[0].track_id.clone());
+    let exploring = request.candidates[1..].iter_mut().find(|track| track.relevance < STRONG);
+    let exploring = exploring.expect("the slate has several weak tracks");
+    exploring.relevance = EXPLORING;
+    if !dice.one_in(3) {
+        request.pinned_track_ids.push(exploring.track_id.clone());
+    }
+    request.candidates.push(candidate("left-out".to_owned(), LEFT_OUT));
+    request.candidates.push(candidate(campaigns::track(RUNNER_UP, 1), STRONG));
+}
+
+/// The request for offers with the same candidates. It has another surface, because a node can only estimate their cost.
+pub(super) fn for_scores(request: v1::BuildSlateRequest) -> v1::ScoreRequest {
+    v1::ScoreRequest { surface: format!("{SURFACE}-scores"), ..request.into_score_request() }
+}
+
+fn candidate(track_id: String, relevance: f64) -> v1::Candidate {
+    v1::Candidate { track_id, relevance }
+}

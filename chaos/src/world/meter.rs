@@ -1,0 +1,21 @@
+//! Reads a node's meter of listener cost. This happens inside the node's process, because the meter reads its clock.
+
+use std::time::Duration;
+
+use andante_server::node::Node;
+
+use crate::{clock::true_elapsed, events::Measured, witness::Witness, workloads::returning::SURFACE};
+
+const READ_EVERY: Duration = Duration::from_secs(2);
+
+/// Shows the readings to the witness for as long as the node runs.
+pub(super) async fn watch(position: usize, node: &Node, witness: &Witness) {
+    let started_ms = true_elapsed().as_millis() as u64;
+    loop {
+        tokio::time::sleep(READ_EVERY).await;
+        let costs = node.router().sample_listener_costs();
+        let shown = costs.into_iter().find(|cost| cost.surface == SURFACE).unwrap_or_default();
+        let at_ms = true_elapsed().as_millis() as u64;
+        witness.measured(&Measured { node: position, started_ms, at_ms, slates: shown.slates, cost: shown.cost });
+    }
+}
