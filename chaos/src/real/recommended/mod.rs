@@ -5,6 +5,7 @@ mod cap;
 mod label;
 mod played;
 mod ranker;
+mod returning;
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,6 +22,7 @@ use self::{
     cap::CappedListener,
     label::{AMPLE, Label, OPT_IN_TRACK, SMALL, SMALL_PLAYS},
     ranker::{Call, Ranker},
+    returning::{Listener, VISITS},
 };
 
 /// Each worker has one request in flight.
@@ -30,6 +32,7 @@ const WORKER_PAUSE: Duration = Duration::from_millis(250);
 const SMALL_PAUSE: Duration = Duration::from_millis(200);
 const SERVE_ONLY_PAUSE: Duration = Duration::from_millis(500);
 const CAPPED_PAUSE: Duration = Duration::from_secs(1);
+const RETURNING_PAUSE: Duration = Duration::from_millis(500);
 const PAYMENT_PAUSE: Duration = Duration::from_secs(3);
 /// After this many requests a small budget is left unspent, because a killed node may hold its last tokens.
 const SMALL_REQUESTS_MAX: usize = 50;
@@ -38,6 +41,8 @@ const SMALL_REQUESTS_MAX: usize = 50;
 pub(super) struct Recommended {
     /// It has the addresses of all nodes.
     client: Client,
+    /// It has only the address of the serve-only node.
+    serve_only: Client,
     label: Label,
     ranker: Ranker,
     capped: CappedListener,
@@ -62,6 +67,7 @@ impl Recommended {
         let capped = CappedListener::new(&ranker, &serve_only).await?;
         let load = Arc::new(Self {
             client: Client::production(config)?,
+            serve_only,
             early_opt_in_plays: ranker.billings.of(&label.opt_in.name).acked,
             label,
             ranker,
@@ -77,9 +83,10 @@ impl Recommended {
         for worker in 0..WORKERS {
             tasks.spawn(load.clone().work(worker));
         }
-        tasks.spawn(load.clone().use_serve_only(serve_only));
+        tasks.spawn(load.clone().use_serve_only());
         tasks.spawn(load.clone().spend_small_budgets());
         tasks.spawn(load.clone().ask_beyond_caps(settle));
+        tasks.spawn(load.clone().return_with_histories());
         tasks.spawn(load.clone().keep_paying());
         *load.tasks.lock() = tasks;
         Ok(load)
@@ -113,12 +120,13 @@ impl Recommended {
         }
     }
 
-    /// Checks the ledgers, the label's account and the frequency caps. Fails if the cluster does not answer.
+    /// Checks the ledgers, the label's account, the frequency caps and the listener cost. Fails if the cluster does not answer.
     pub(super) async fn audit(&self, auditor: &mut MeteredClient) -> anyhow::Result<Findings> {
         let (mut findings, _) = self.ranker.billings.audit(auditor).await?;
         findings.add(self.findings.lock().clone());
         let operator = auditor.inner();
         findings.add(self.capped.audit(&self.ranker, operator).await?);
+        findings.add(returning::audit(&self.ranker, &self.serve_only, operator).await?);
         // The load may have sent this payment without getting an answer.
         let last_payment = self.played().payments + 1;
         operator.record_payment(label::payment(last_payment)).await?;
@@ -142,10 +150,10 @@ impl Recommended {
     }
 
     /// The client with all addresses may avoid the serve-only node, so this one has no other address.
-    async fn use_serve_only(self: Arc<Self>, client: Client) {
+    async fn use_serve_only(self: Arc<Self>) {
         let mut turn = 0;
         while self.goes_on_after(SERVE_ONLY_PAUSE).await {
-            let mut play = self.play_ample(&client, turn, Call::Slate).await;
+            let mut play = self.play_ample(&self.serve_only, turn, Call::Slate).await;
             play.failure = play.failure.map(|why| format!("the serve-only node: {why}"));
             self.played.lock().serve_only_slates += u64::from(play.billed > 0);
             self.serve_only_plays.lock().push(play);
@@ -195,6 +203,23 @@ impl Recommended {
                 self.played.lock().capped_slates += 1;
             }
             pause = CAPPED_PAUSE;
+        }
+    }
+
+    /// One listener after the other returns with a history, in turns to any node and to the serve-only node.
+    async fn return_with_histories(self: Arc<Self>) {
+        loop {
+            let mut listener = Listener::new(&self.ranker, "radio", true);
+            for client in [&self.client, &self.serve_only].into_iter().cycle().take(VISITS as usize) {
+                if !self.goes_on_after(RETURNING_PAUSE).await {
+                    return;
+                }
+                let was_capped = listener.is_capped();
+                let mut findings = Findings::default();
+                let is_answered = listener.visit(&self.ranker, client, &mut findings).await.is_ok();
+                self.findings.lock().add(findings);
+                self.played.lock().history_slates += u64::from(was_capped && is_answered);
+            }
         }
     }
 

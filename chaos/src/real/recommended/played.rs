@@ -15,6 +15,8 @@ pub struct Played {
     pub opt_in_plays: u64,
     /// The slates for a listener who had reached the frequency caps.
     pub capped_slates: u64,
+    /// The slates for a listener whose history had reached a frequency cap.
+    pub history_slates: u64,
     /// The payments. Each one was sent at least twice.
     pub payments: u64,
     /// The small budgets that ran out.
@@ -22,12 +24,13 @@ pub struct Played {
 }
 
 impl Played {
-    fn counts(&self) -> [(u64, &'static str); 6] {
+    fn counts(&self) -> [(u64, &'static str); 7] {
         [
             (self.slates, "promoted slates"),
             (self.serve_only_slates, "slates on the serve-only node"),
             (self.opt_in_plays, "opt-in plays"),
             (self.capped_slates, "capped slates"),
+            (self.history_slates, "slates capped by a history"),
             (self.payments, "payments"),
             (self.spent_budgets, "spent budgets"),
         ]
@@ -59,6 +62,7 @@ mod tests {
             serve_only_slates: 1,
             opt_in_plays: 1,
             capped_slates: 1,
+            history_slates: 1,
             payments: 1,
             spent_budgets: 1,
         };
