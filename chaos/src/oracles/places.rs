@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The runner-up may lose this many places, and `LOST_PER_GAINED` more for each place that it gains. Few pairs of a run
-/// differ by chance, and even 20 such pairs would exceed that bound in fewer than one of 1,000 runs.
+/// differ by chance. Even with 20 such pairs, only about one run in 500 would exceed that bound.
 const LOST_MAX: u32 = 9;
 const LOST_PER_GAINED: u32 = 3;
 const CHECK_EVERY_MS: u64 = 500;
