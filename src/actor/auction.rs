@@ -21,7 +21,7 @@ pub use self::conclude::{Concluded, Loser};
 use crate::cell::{BidContext, CAPPED, Cell, Refusal, ScoreQuery, SlateBid};
 
 /// The most contests of one slate in which a new winner may ask for a token. Each can cost a call to a leader.
-const CONTESTS_MAX: u32 = 8;
+const CONTESTS_MAX: u32 = 16;
 
 /// A request as the auction sees it.
 pub struct AuctionRequest<'a> {
@@ -150,6 +150,11 @@ impl Auction {
     #[inline]
     pub fn reads(&self, cell: &Cell, relevance: f64) -> bool {
         !(self.passes_out_of_reach && cell.is_out_of_reach(need(relevance, self.context.cutoff)))
+    }
+
+    /// How many placements a bidder's frequency cap had room for before this slate, if it has a cap.
+    pub fn cap_room(&self, campaign: u64) -> Option<usize> {
+        self.cap_rooms.iter().find(|(key, _)| *key == campaign).map(|(_, room)| *room as usize)
     }
 
     /// Takes the campaigns of refused winners out of the next contest, apart from their bids that have a token. Before the

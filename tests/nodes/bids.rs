@@ -99,6 +99,34 @@ async fn logged_probabilities_add_up_to_the_promotions() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_probabilities_of_an_album_add_up_to_the_room_in_its_cap() {
+    let served = Served::start().await;
+    let track_ids = PROMOTED.map(String::from).into();
+    served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: 1, ..spec("c") }).await;
+    let mut feed = v1::feed_service_client::FeedServiceClient::new(served.channel.clone());
+    let watch = v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 };
+    let mut log = feed.watch_decisions(watch).await.expect("starts").into_inner();
+    log.message().await.expect("records");
+    let mut rng = StdRng::seed_from_u64(4);
+    // The first requests give the campaign its allowance and its throttle.
+    for number in 0..2 * REQUESTS {
+        let request = v1::ScoreRequest { slate_size: 0, listener_id: number.to_string(), ..modes()[0].clone() };
+        score(&served.node, &shuffled(&request, [0.9; 4], &mut rng)).await;
+        wait_a_moment().await;
+    }
+    let mut decisions = Vec::new();
+    while decisions.len() < 2 * REQUESTS {
+        decisions.extend(log.message().await.expect("no error").expect("a message").decisions);
+    }
+    let bids = || decisions[REQUESTS..].iter().flat_map(|decision| &decision.bids);
+    let promoted = bids().filter(|bid| bid.reason() == DecisionReason::Promoted).count();
+    let expected: f64 = bids().map(|bid| bid.probability.expect("it is known")).sum();
+    assert!(promoted == REQUESTS && (expected / promoted as f64 - 1.0).abs() < 0.2, "{promoted} against {expected}");
+    drop((log, feed));
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn shuffling_the_candidates_changes_no_winner() {
     let mut rng = StdRng::seed_from_u64(2);
     for limit in [0.0, 0.005] {

@@ -4,7 +4,7 @@ use andante_api::v1::DecisionReason;
 use andante_campaign::{listener_cost::SlateCost, merge::Bid, opt_in::OptInSlate, score::Intent, slate::Contest};
 
 use super::{Auction, AuctionRequest, Awarded, contest::have_one_owner};
-use crate::cell::{CAPPED, Cell, SlateBid, Standing};
+use crate::cell::{CAPPED, Cell, ScoreQuery, SlateBid, Standing};
 
 /// What an auction has shown.
 pub struct Concluded {
@@ -28,6 +28,18 @@ pub struct Loser {
 }
 
 impl Auction {
+    /// Counts the opportunity of a winner that must wait for its token. The controller would otherwise decide about that
+    /// token before it has seen the traffic.
+    pub fn count_waiting(&mut self, query: &ScoreQuery, awarded: &Awarded, winner: &Bid, cell: &Cell) {
+        let is_winner = |(candidate, entry, _): &&mut (u32, u32, SlateBid)| {
+            (*candidate, *entry) == (winner.candidate, winner.entry)
+        };
+        if let Some((.., bid)) = self.cell_bids.iter_mut().find(is_winner) {
+            cell.count_bid(query, bid, Standing::of(&awarded.contest, winner.candidate), false);
+            bid.is_counted = true;
+        }
+    }
+
     /// Tells the cells what their candidates needed in the final contest, and measures the slate in which the `played`
     /// winners enter.
     pub fn conclude<'c, C: AsRef<Cell> + 'c>(

@@ -79,10 +79,9 @@ impl Auction {
         }
         for (at, &Bid { campaign, .. }) in winners.iter().enumerate() {
             let earlier = || winners[..at].iter().filter(|earlier| earlier.campaign == campaign);
-            let room = || self.cap_rooms.iter().find(|(key, _)| *key == campaign).map(|(_, room)| *room as usize);
             // A campaign bids only if it has room for one.
             let count = earlier().count();
-            if count > 0 && room() == Some(count) {
+            if count > 0 && self.cap_room(campaign) == Some(count) {
                 cut.insert(campaign, earlier().map(|earlier| earlier.candidate).collect());
             }
         }

@@ -43,6 +43,8 @@ pub struct SlateBid {
     pub(crate) refusal: Option<Refusal>,
     /// How many placements the frequency cap has room for.
     pub(crate) cap_room: u32,
+    /// Whether its cell has counted the opportunity.
+    pub(crate) is_counted: bool,
 }
 
 impl SlateBid {
@@ -165,7 +167,22 @@ impl Cell {
             is_held_back,
             refusal: delivery.err(),
             cap_room: delivery.unwrap_or(0),
+            is_counted: false,
         })
+    }
+
+    /// Counts the opportunity of a bid, unless that has been done.
+    #[inline]
+    pub(crate) fn count_bid(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing, is_dry_run: bool) {
+        if bid.is_counted {
+            return;
+        }
+        if bid.is_opt_in {
+            return self.count_opportunity(query, (0.0, true), 1, is_dry_run);
+        }
+        let need = need(bid.relevance, standing.cutoff);
+        let is_closed = bid.is_held_back || need >= bid.cap && standing.winner != Some(self.key);
+        self.count_opportunity(query, (bid.factor * value_of_need(need), is_closed), bid.price_micros, is_dry_run);
     }
 
     /// Counts the opportunity of a paid bid, and what became of it. Returns the decision.
@@ -174,8 +191,7 @@ impl Cell {
         let need = need(bid.relevance, standing.cutoff);
         let is_won = standing.winner == Some(self.key);
         let is_out_of_reach = need >= bid.cap && !is_won;
-        let value = bid.factor * value_of_need(need);
-        self.count_opportunity(query, (value, bid.is_held_back || is_out_of_reach), bid.price_micros, is_dry_run);
+        self.count_bid(query, bid, standing, is_dry_run);
         let refusal = match bid.refusal {
             _ if is_won => return DecisionReason::Promoted,
             Some(refusal) if bid.is_held_back || bid.wanted > need => refusal,

@@ -57,7 +57,7 @@ impl Cell {
         let Ok(terms) = query.opt_ins.terms() else { return DecisionReason::NoCostLimit };
         let is_won = standing.winner == Some(self.key);
         let is_open = standing.winner.is_none() && need(bid.relevance, standing.cutoff) < bid.cap;
-        self.count_opportunity(query, (0.0, true), 1, is_dry_run);
+        self.count_bid(query, bid, standing, is_dry_run);
         slate.boost_cap = slate.boost_cap.max(bid.cap);
         if (is_won || is_open) && !bid.is_disliked && bid.refusal.is_none() && query.intent != Intent::Preview {
             self.traffic().due(terms.floor_share);

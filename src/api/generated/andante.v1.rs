@@ -10027,8 +10027,8 @@ pub struct BuildSlateResponse {
     #[prost(message, repeated, tag = "3")]
     pub held_out: ::prost::alloc::vec::Vec<Placement>,
     /// The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %. A promoted track that is more
-    /// relevant than the one that it displaced costs nothing. Pinned tracks are left out of the sum. So are tracks in the
-    /// better half of the slate that are more than 20 times as relevant as all others.
+    /// relevant than the one that it displaced costs nothing. Pinned tracks are left out of the sum. So are tracks that
+    /// are more than 20 times as relevant as all others, if they are at most half of the slate or have at least 1,000.
     #[prost(double, tag = "4")]
     pub listener_cost: f64,
     /// Whether all relevant shards contributed to this response.
@@ -10846,6 +10846,7 @@ pub mod slate_service_client {
         ///
         /// The slate is your `slate_length` most relevant candidates, or with `own_slate` your first ones in their order. A
         /// promoted track takes the position of one of them. If a campaign cannot pay, the next best one gets its turn.
+        /// A slate has up to 16 such turns.
         ///
         /// If a campaign has money but no allowance yet, the call waits for one until shortly before its deadline. That
         /// usually takes about 100 ms. Without a deadline, the call takes at most one second.
@@ -10902,6 +10903,7 @@ pub mod slate_service_server {
         ///
         /// The slate is your `slate_length` most relevant candidates, or with `own_slate` your first ones in their order. A
         /// promoted track takes the position of one of them. If a campaign cannot pay, the next best one gets its turn.
+        /// A slate has up to 16 such turns.
         ///
         /// If a campaign has money but no allowance yet, the call waits for one until shortly before its deadline. That
         /// usually takes about 100 ms. Without a deadline, the call takes at most one second.
@@ -11213,10 +11215,10 @@ pub mod score_service_client {
         /// node's placements only after about a second. Nodes that serve the same listener within that second may each give up
         /// to the cap.
         ///
-        /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
-        /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
-        /// placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until it
-        /// is released or the cap's window ends. A node that restarts forgets the unreported placements.
+        /// A placement that was reported in its hold time with any kind except NOT_USED counts toward the cap for a whole window
+        /// from that report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. Any
+        /// other placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until
+        /// it is released or the cap's window ends. A node that restarts forgets those placements, even if they were reported late.
         ///
         /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
         /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
@@ -11289,10 +11291,10 @@ pub mod score_service_server {
         /// node's placements only after about a second. Nodes that serve the same listener within that second may each give up
         /// to the cap.
         ///
-        /// A placement that was reported with any kind except NOT_USED counts toward the cap for a whole window from its first
-        /// report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. An unreported
-        /// placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until it
-        /// is released or the cap's window ends. A node that restarts forgets the unreported placements.
+        /// A placement that was reported in its hold time with any kind except NOT_USED counts toward the cap for a whole window
+        /// from that report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. Any
+        /// other placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until
+        /// it is released or the cap's window ends. A node that restarts forgets those placements, even if they were reported late.
         ///
         /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
         /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.

@@ -52,8 +52,8 @@ impl FrequencyFilter {
         Self { limit, ..Self::default() }
     }
 
-    /// Takes over a campaign's settings and plays. After a snapshot, this also forgets the tokens that have got an outcome
-    /// or have closed meanwhile.
+    /// Takes over a campaign's settings and plays. After a snapshot, this also catches up with the outcomes and the
+    /// closings that it covers. With a late window, all tokens of an allowance that has closed meanwhile go on counting.
     pub fn follow(&mut self, campaign: &CampaignState) {
         self.limit = FrequencyLimit::from(&*campaign.spec);
         self.has_late_window = campaign.spec.late_window_ms > 0;
@@ -63,7 +63,9 @@ impl FrequencyFilter {
             self.open.clear();
         }
         for (token, listener) in self.open.extract_if(.., |token, _| !campaign.awaits_outcome(token.0, token.1)) {
-            self.handed_out.remove(&(listener, token));
+            if !self.has_late_window || campaign.open.contains_key(&token.0) {
+                self.handed_out.remove(&(listener, token));
+            }
         }
     }
 

@@ -7,6 +7,9 @@ use andante_machine::mutant;
 const MANY_CANDIDATES: usize = 50;
 /// A track that is this many times as relevant as the next one was put first by a rule, and not by a model.
 const PIN_RATIO: f64 = 20.0;
+/// Only tracks with this relevance count as pinned if they are most of their slate. Lower ones are rather all that a model
+/// has found for a listener, before some fillers.
+const HUGE_RELEVANCE: f64 = 1_000.0;
 
 /// What a request says about its slate. A value of 0 means that the request does not say.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -160,5 +163,5 @@ impl Organic {
 /// of each of the `length` tracks, the highest first.
 pub fn counted_from(length: usize, relevance: impl Fn(usize) -> f64) -> usize {
     let is_gap = |at: &usize| relevance(*at) > 0.0 && relevance(at - 1) > PIN_RATIO * relevance(*at);
-    (1..=length / 2).rfind(is_gap).unwrap_or(0)
+    (1..length).rfind(|at| is_gap(at) && (*at <= length / 2 || relevance(at - 1) >= HUGE_RELEVANCE)).unwrap_or(0)
 }

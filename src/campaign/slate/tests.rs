@@ -109,12 +109,13 @@ fn candidate() -> impl Strategy<Value = (u8, [bool; 2], [Option<f64>; 2])> {
 }
 
 #[test]
-fn only_a_wide_gap_in_the_better_half_of_a_slate_counts_as_a_pin() {
+fn only_a_wide_gap_below_few_tracks_or_below_huge_ones_counts_as_a_pin() {
     for (relevances, pins) in [
         (&[1e6, 1.0][..], 1),
         (&[1e6, 1e3, 1.0, 0.9], 2),
         (&[20.0, 1.0, 0.9], 0),
         (&[1.0, 0.9, 0.8, 0.001], 0),
+        (&[1e6, 1e6, 1e3, 1.0, 0.9], 3),
         (&[1.0, 0.0], 0),
         (&[1e6], 0),
     ] {

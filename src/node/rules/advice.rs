@@ -132,7 +132,7 @@ pub fn of(condition: DeliveryCondition) -> Advice {
         ListenerLimit => (
             "It reaches more listeners than its frequency cap can count.",
             "Shorten the frequency window, or split the campaign by markets.",
-            "Shorten the cap's window, or split the campaign by markets.",
+            "Let the rankers send each listener's history, or shorten the cap's window.",
         ),
         Price => (
             "Other campaigns promote the same tracks at the same price or a higher one.",

@@ -10,11 +10,7 @@ use andante_campaign::{
     forecast::{Counts, PARTS, ROW_BYTES},
     proto::CountedTraffic,
 };
-use andante_cluster::{
-    NodeId,
-    directory::{Directory, OperationKind},
-    host::Host,
-};
+use andante_cluster::{NodeId, host::Host};
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! What each bid of a logged request had to beat, and how likely it was to win.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_actor::cell::Standing;
 use andante_api::v1::DecisionReason;
@@ -43,9 +43,9 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
     };
     // A preview promotes nothing, and another node does not send the bids that it has dropped.
     let is_known = query.intent != Intent::Preview && scoring.coverage.remote().is_empty();
-    // Chance also decides which of its bids a campaign keeps if its cap has no room for all. That is not modelled.
-    let exceeds_cap: BTreeSet<u64> =
-        placing.awarded.iter().flat_map(|awarded| &awarded.beyond_cap).map(|(_, campaign)| *campaign).collect();
+    let beyond_cap: BTreeSet<(u32, u64)> =
+        placing.awarded.iter().flat_map(|awarded| &awarded.beyond_cap).copied().collect();
+    let own_rivals = OwnRivals::of(scoring);
     let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
         let candidate = position as u32;
         let is_opt_in = cell.view().settings.goal == GoalKind::OptIn;
@@ -58,21 +58,47 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
             let is_taken =
                 is_opt_in && contest.is_some_and(|contest| Standing::of(contest, candidate).winner.is_some());
             let is_withdrawn = placing.awarded.as_ref().is_some_and(|awarded| awarded.withdrawn.contains(&cell.key));
-            if is_taken || is_withdrawn || !depends_on_chance(reason) {
+            if is_taken || is_withdrawn || !(depends_on_chance(reason) || beyond_cap.contains(&(candidate, cell.key))) {
                 return 0.0;
             }
             let (admitted, price_micros, score_at) = cell.bid_by_draw(query, scoring.context, (track, relevance));
+            let to_beat = own_rivals.to_beat(cell.key, candidate);
+            let score_at =
+                |draw: f64| Some(score_at(draw)).filter(|score| relevance * (1.0 + score) > to_beat).unwrap_or(0.0);
             let won = if is_opt_in { &opt_ins } else { &paid }.probability(candidate, cell.key, price_micros, score_at);
             if won > 0.0 && (bidders.contains(&cell.key) || cell.can_deliver(query)) { admitted * won } else { 0.0 }
         };
         // The campaign's weights may have changed since its bid. An estimator must never divide by 0.
-        let probability = (is_known && !exceeds_cap.contains(&cell.key))
-            .then(probability)
-            .filter(|p| *p > 0.0 || reason != DecisionReason::Promoted);
+        let probability = is_known.then(probability).filter(|p| *p > 0.0 || reason != DecisionReason::Promoted);
         let boost_needed = cutoff.map(|cutoff| need(relevance, cutoff)).filter(|need| need.is_finite());
         Odds { cutoff, boost_needed, probability }
     };
     decided.iter().map(of_one).collect()
+}
+
+/// For each campaign with a frequency cap, its room, and the boosted values and the candidates of its bids, the highest first.
+struct OwnRivals(BTreeMap<u64, (usize, Vec<(f64, u32)>)>);
+
+impl OwnRivals {
+    fn of<L>(scoring: &Scoring<L>) -> Self {
+        let Some(auction) = &scoring.auction else { return Self(BTreeMap::new()) };
+        let mut values: BTreeMap<u64, Vec<(f64, u32)>> = BTreeMap::new();
+        for bid in auction.paid.iter().chain(&auction.opt_ins) {
+            let value = scoring.candidates.relevances[bid.candidate as usize] * (1.0 + bid.score);
+            values.entry(bid.campaign).or_default().push((value, bid.candidate));
+        }
+        let with_room = |(campaign, mut values): (u64, Vec<(f64, u32)>)| {
+            values.sort_unstable_by(|one, other| other.0.total_cmp(&one.0));
+            Some((campaign, (auction.cap_room(campaign)?, values)))
+        };
+        Self(values.into_iter().filter_map(with_room).collect())
+    }
+
+    /// The value that a candidate must beat to be among those that its campaign's cap has room for.
+    fn to_beat(&self, campaign: u64, candidate: u32) -> f64 {
+        let Some((room, values)) = self.0.get(&campaign) else { return 0.0 };
+        values.iter().filter(|(_, other)| *other != candidate).nth(room - 1).map_or(0.0, |(value, _)| *value)
+    }
 }
 
 /// The bids that have competed in the round of the paid campaigns, and in that of the opt-ins.

@@ -48,7 +48,7 @@ impl Router {
         while scoring.takes_tokens() {
             let winners = placing.next_winners(scoring);
             if winners.is_empty() {
-                return;
+                break;
             }
             for winner in winners {
                 if is_remote(scoring.entry(&winner)) {
@@ -59,6 +59,14 @@ impl Router {
                     self.fill_slot(scoring, placing, winner);
                 }
             }
+        }
+        if let Some((awarded, mut auction)) =
+            placing.awarded.as_ref().zip(scoring.auction.take_if(|_| placing.waits_for_leaders()))
+        {
+            for winner in &placing.at_leaders {
+                auction.count_waiting(&scoring.query, awarded, winner, &scoring.entry(winner).cell);
+            }
+            scoring.auction = Some(auction);
         }
     }
 

@@ -59,6 +59,12 @@ impl SlateAuction {
         &self.awarded.contest.winners
     }
 
+    /// Counts the opportunity of a winner before it asks for its token.
+    pub(super) fn count_waiting(&mut self, query: &ScoreQuery, winner: &Bid) {
+        let cell = &self.field.cells[winner.candidate as usize][winner.entry as usize];
+        self.auction.count_waiting(query, &self.awarded, winner, cell);
+    }
+
     /// Holds the contest again if a winner was refused. Returns the winners that need a token.
     pub(super) fn next_winners(&mut self, query: &ScoreQuery, has_token: impl Fn(&Bid) -> bool) -> Vec<Bid> {
         if self.refused.is_empty() {

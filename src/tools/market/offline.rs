@@ -335,6 +335,7 @@ impl<'a> Market<'a> {
     /// Takes the tokens of slots at once, and begins the claims of a finished slate.
     fn ask_for_tokens(&mut self, draft: &mut Draft, winners: &[Bid]) {
         for winner in winners {
+            draft.auction.iter_mut().for_each(|auction| auction.count_waiting(&draft.query, winner));
             let bid = self.by_position(winner);
             if !self.options.slots {
                 self.cluster.cell(draft.node, bid.campaign as usize).traffic().won();
