@@ -85,5 +85,9 @@ fn with_a_history_twelve_nodes_ask_the_leader_for_no_more_tokens_than_without_a_
         radio(9_000, &[("x", 1.0), ("a", 0.9)], &[('a', cap)], options).exchange.unwrap().calls_for_tokens
     };
     let [uncapped, with_history, without] = [calls(0, false), calls(12, true), calls(12, false)];
-    assert!(with_history <= uncapped && without > 5 * uncapped, "{uncapped} {with_history} {without}");
+    // Without a history, the nine nodes without a replica ask for each of their tokens.
+    assert!(
+        with_history <= uncapped && uncapped < 3 * LISTENERS && without > 8 * LISTENERS,
+        "{uncapped} {with_history} {without}"
+    );
 }
