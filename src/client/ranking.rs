@@ -14,6 +14,9 @@ pub(super) const RELEVANCE_MAX: f64 = 1_000_000.0;
 /// A track that is more than this many times as relevant as the next one is taken for pinned.
 const PIN_RATIO: f64 = 20.0;
 
+/// Pins may be more than half of a slate only if they have at least this relevance.
+const PIN_MAJORITY_RELEVANCE_MIN: f64 = 1_000.0;
+
 /// One track of a [`Ranking`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct RankedTrack {
@@ -270,7 +273,8 @@ pub(super) fn clamped(relevance: f64) -> f64 {
 }
 
 /// The summed relevance of a slate that is sorted by relevance. It leaves out relevances above the valid range, and then
-/// the tracks in the better half that dwarf all later ones. Either would hide what promotion costs the other tracks.
+/// the tracks that dwarf all later ones, if they are in the better half or have a relevance of at least 1,000. Either would
+/// hide what promotion costs the other tracks.
 fn sum_without_pins(slate: &[&RankedTrack]) -> f64 {
     let mut relevances = Vec::with_capacity(slate.len());
     for track in slate {
@@ -278,9 +282,15 @@ fn sum_without_pins(slate: &[&RankedTrack]) -> f64 {
             relevances.push(clamped(track.relevance));
         }
     }
-    let follows_pins = |rank: &usize| relevances[*rank] > 0.0 && relevances[rank - 1] > PIN_RATIO * relevances[*rank];
-    let pins = (1..=relevances.len() / 2).rev().find(follows_pins).unwrap_or(0);
-    relevances[pins..].iter().sum()
+    for pins in (1..relevances.len()).rev() {
+        let last_pin = relevances[pins - 1];
+        let next = relevances[pins];
+        let may_be_pins = pins <= relevances.len() / 2 || last_pin >= PIN_MAJORITY_RELEVANCE_MIN;
+        if may_be_pins && next > 0.0 && last_pin > PIN_RATIO * next {
+            return relevances[pins..].iter().sum();
+        }
+    }
+    relevances.iter().sum()
 }
 
 /// The tracks that must stay and the first of the others, up to `size` in all.

@@ -50,7 +50,7 @@ final class Slates {
 
     private static void aRankingIsTheSameInEveryLanguage(Path vectors) throws Exception {
         List<String> lines = Files.readAllLines(vectors);
-        Retries.check(lines.size(), 54);
+        Retries.check(lines.size(), 56);
         for (String line : lines.subList(1, lines.size())) {
             String[] cells = line.split("\t");
             int length = Integer.parseInt(cells[1]);

@@ -112,7 +112,7 @@ class Rankings(unittest.TestCase):
 
     def test_a_ranking_is_the_same_in_every_language(self):
         lines = RANKINGS.read_text(encoding="utf-8").splitlines()[1:]
-        self.assertEqual(len(lines), 53)
+        self.assertEqual(len(lines), 55)
         for line in lines:
             case, length, depth, candidates, made, *lists, cost = line.split("\t")
             claimed, refused, held_out, expected, displaced = (re.findall(r"\w+", cell) for cell in lists)

@@ -35,7 +35,7 @@ fn a_ranking_is_the_same_in_every_language() {
     fn pair(word: &str) -> (&str, f64) {
         word.split_once([':', '!']).map(|(track, number)| (track, number.parse().unwrap())).unwrap()
     }
-    assert_eq!(RANKINGS.lines().count(), 54);
+    assert_eq!(RANKINGS.lines().count(), 56);
     for line in RANKINGS.lines().skip(1) {
         let cells: Vec<Vec<&str>> =
             line.split('\t').map(|cell| cell.split(' ').filter(|word| *word != "-").collect()).collect();

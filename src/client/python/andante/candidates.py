@@ -14,6 +14,8 @@ TRACK_ID_BYTES_MAX = 64
 RELEVANCE_MAX = 1_000_000.0
 # A track that is more than this many times as relevant as the next one is taken for pinned.
 PIN_RATIO = 20
+# Pins may be more than half of a slate only if they have at least this relevance.
+PIN_MAJORITY_RELEVANCE_MIN = 1_000.0
 
 
 def is_track_id(value: object) -> bool:
@@ -113,12 +115,13 @@ def clamped(relevance: float) -> float:
 def sum_without_pins(relevances: Iterable[float]) -> float:
     """Returns the summed relevance of a slate, as a node computes it for the listener cost.
 
-    It leaves out relevances above the valid range, and then the tracks in the better half that dwarf all less relevant
-    ones. Either would hide what promotion costs the other tracks.
+    It leaves out relevances above the valid range, and then the tracks that dwarf all less relevant ones, if they are
+    in the better half or have a relevance of at least 1,000. Either would hide what promotion costs the other tracks.
     """
     ranked = sorted((clamped(relevance) for relevance in relevances if not relevance > RELEVANCE_MAX), reverse=True)
-    for pins in range(len(ranked) // 2, 0, -1):
-        if ranked[pins] > 0 and ranked[pins - 1] > PIN_RATIO * ranked[pins]:
+    for pins in range(len(ranked) - 1, 0, -1):
+        may_be_pins = pins <= len(ranked) // 2 or ranked[pins - 1] >= PIN_MAJORITY_RELEVANCE_MIN
+        if may_be_pins and ranked[pins] > 0 and ranked[pins - 1] > PIN_RATIO * ranked[pins]:
             return math.fsum(ranked[pins:])
     return math.fsum(ranked)
 

@@ -58,6 +58,8 @@ public final class Ranking {
     static final double RELEVANCE_MAX = 1_000_000;
     /** A track that is more than this many times as relevant as the next one is taken for pinned. */
     private static final double PIN_RATIO = 20;
+    /** Pins may be more than half of a slate only if they have at least this relevance. */
+    private static final double PIN_MAJORITY_RELEVANCE_MIN = 1_000;
 
     private final List<Track> tracks;
     /** The protecting offers by their tracks. */
@@ -272,14 +274,16 @@ public final class Ranking {
 
     /**
      * Returns the summed relevance of a slate that is sorted by relevance, as a node computes it. It leaves out
-     * relevances above the valid range, and then the tracks in the better half that dwarf all later ones. Either would
-     * hide what promotion costs the other tracks.
+     * relevances above the valid range, and then the tracks that dwarf all later ones, if they are in the better half
+     * or have a relevance of at least 1,000. Either would hide what promotion costs the other tracks.
      */
     private static double sumWithoutPins(List<Track> slate) {
         List<Track> valid = slate.stream().filter(track -> !(track.relevance() > RELEVANCE_MAX)).toList();
-        for (int pins = valid.size() / 2; pins > 0; pins--) {
+        for (int pins = valid.size() - 1; pins > 0; pins--) {
+            double lastPin = valid.get(pins - 1).relevance();
             double next = valid.get(pins).relevance();
-            if (next > 0 && valid.get(pins - 1).relevance() > PIN_RATIO * next) {
+            boolean mayBePins = pins <= valid.size() / 2 || lastPin >= PIN_MAJORITY_RELEVANCE_MIN;
+            if (mayBePins && next > 0 && lastPin > PIN_RATIO * next) {
                 return sum(valid.subList(pins, valid.size()));
             }
         }
