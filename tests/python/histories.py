@@ -94,6 +94,16 @@ class Requests(Blocking):
         skipped = [sorted(sent.skipped_track_ids) for sent in requests if hasattr(sent, "skipped_track_ids")]
         self.assertEqual(skipped, [["a", "d"]] * 5)
 
+    def test_a_request_with_slots_carries_the_history(self):
+        client, requests = self.serve(ScoreResponse())
+        history = History.from_json(STORED)
+        client.slots(RELEVANCES, 1, slate_length=2, history=history, skipped_track_ids=["a"], **WHO)
+        client.slots(RELEVANCES, 1, slate_length=2, **WHO)
+        sent = requests[0]
+        self.assertEqual((sent.history, sent.promoted_recently), (history.to_message(), 2))
+        self.assertEqual(sorted(sent.skipped_track_ids), ["a", "d"])
+        self.assertFalse(requests[1].HasField("history"))
+
 
 class AsyncRequests(Asyncio, Requests):
     pass

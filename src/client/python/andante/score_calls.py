@@ -257,6 +257,7 @@ class ScoreCalls:
         slate_length: int,
         cutoff: float = 0.0,
         organic_depth: int = 0,
+        history: History | ListenerHistory | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         model: str = "",
@@ -276,9 +277,14 @@ class ScoreCalls:
         for name, count in [("slots", slots), ("slate_length", slate_length)]:
             if count < 1:
                 raise ValueError(f"{name} must be at least 1, but is {count}")
+        promotions = None
+        if history is not None:
+            promoted_recently, skipped, promotions = listeners_past(history, promoted_recently, skipped_track_ids)
+            skipped_track_ids = [track for track in relevances if track in skipped]
         request = packed_request(
             ScoreRequest,
             relevances,
+            history=promotions,
             slots=slots,
             listener_id=listener_id,
             surface=surface,
