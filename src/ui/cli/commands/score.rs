@@ -26,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.1 --slate-length 1 --build-slate
-  andante score --listener anna --market SE --candidate seed:0.2,b:1,nl-01:0.9 --slate-length 2 --own-slate --pinned seed
+  andante score --listener anna --market SE --candidate seed:2,b:1,nl-01:0.9 --slate-length 2 --own-slate --pinned seed
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers --slate-length 1
   andante score --listener anna --market SE --candidate nl-01:0.9 --offers --explain
   andante score --file request.json --json")]

@@ -18,6 +18,8 @@ pub(super) struct Shown<'a> {
     listener_cost: f64,
     coverage: Coverage,
     used_history: bool,
+    #[serde(skip)]
+    is_own: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -59,6 +61,7 @@ impl<'a> Shown<'a> {
             listener_cost: slate.listener_cost,
             coverage: slate.coverage.clone().unwrap_or_default(),
             used_history: slate.used_history,
+            is_own: slate.kept_own_slate,
         }
     }
 
@@ -78,7 +81,10 @@ impl<'a> Shown<'a> {
         for Refused { track_id, campaign, status } in &self.refused {
             lines.push(format!("campaign {campaign} got no token for {}: {}", in_line(track_id), json::name(status)));
         }
-        if self.displaced.is_empty() {
+        if self.displaced.is_empty() && self.is_own {
+            let rule = "Candidates within the first --slate-length by relevance are never promoted";
+            lines.push(format!("no track was promoted. {rule}"));
+        } else if self.displaced.is_empty() {
             lines.push("no track was promoted. To see why, ask with --offers --explain instead".to_owned());
         } else {
             let displaced: Vec<&str> = self.displaced.iter().map(|track| track.track_id).collect();
@@ -93,6 +99,16 @@ impl<'a> Shown<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_sorted_slate_without_promotion_points_to_offers() {
+        for kept_own_slate in [false, true] {
+            let slate = BuildSlateResponse { kept_own_slate, ..Default::default() };
+            let text = Shown::of(&slate).describe();
+            assert_eq!(text.contains("--offers --explain"), !kept_own_slate, "{text}");
+            assert_eq!(text.contains("by relevance are never promoted"), kept_own_slate, "{text}");
+        }
+    }
 
     #[test]
     fn a_slate_is_shown_with_its_tokens_refusals_and_cost() {
