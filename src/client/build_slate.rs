@@ -7,7 +7,7 @@ use andante_api::{
 use andante_macros::boxed;
 use tonic::Code;
 
-use super::{CallError, Client, HoldOut, RankRequest, RankedTrack, Slate, candidates::is_faulty, retry::Kind};
+use super::{CallError, Client, HoldOut, RankRequest, RankedTrack, Slate, candidates::is_track_id, pins, retry::Kind};
 
 impl Client {
     /// Returns the slate of this size, which a node builds in one call. It cannot fail. If the call fails or is refused,
@@ -16,8 +16,9 @@ impl Client {
     ///
     /// If `hold_out` selects the listener, no track is lifted. Pass `&HoldOut::default()` to hold out nobody.
     ///
-    /// The client uses [`Client::slate`] instead if the node is too old, the request has a `cutoff` or a faulty
-    /// candidate, or the slate is longer than 500 tracks.
+    /// The client uses [`Client::slate`] instead if the node is too old, the request has a `cutoff` or an invalid
+    /// track id, or the slate is longer than 500 tracks. Relevances above 1,000,000 pin their tracks, and need that method
+    /// only if the pins outnumber the slate, a pinned track is listed twice, or another relevance is above 50,000.
     #[boxed]
     pub async fn build_slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
         self.build_slate_with(request, size, hold_out, None).await
@@ -31,20 +32,27 @@ impl Client {
         history: Option<v1::PromotionHistory>,
     ) -> Slate {
         let length = size.min(request.candidates.len());
-        let has_faulty = request.candidates.iter().any(|(track_id, relevance)| is_faulty(track_id, *relevance));
-        if !(1..=CANDIDATES_MAX).contains(&length) || request.cutoff != 0.0 || has_faulty {
+        let has_invalid_id = request.candidates.iter().any(|(track_id, _)| !is_track_id(track_id));
+        if !(1..=CANDIDATES_MAX).contains(&length) || request.cutoff != 0.0 || has_invalid_id {
             return self.slate_with(request, size, hold_out, history).await;
         }
+        let Some(pin_count) = pins::count(&request.candidates, length) else {
+            return self.slate_with(request, size, hold_out, history).await;
+        };
         let sent = message(v1::ScoreRequest { history: history.clone(), ..request.sendable() }, length, hold_out);
         let is_trimmed = request.candidates.len() > CANDIDATES_MAX;
         match self.slate_unless_down(sent).await {
-            Ok(reply) => Slate {
-                tracks: reply.tracks.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
-                displaced: reply.displaced.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
-                held_out: reply.held_out,
-                listener_cost: reply.listener_cost,
-                error: None,
-            },
+            Ok(reply) => {
+                let mut slate = Slate {
+                    tracks: reply.tracks.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
+                    displaced: reply.displaced.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
+                    held_out: reply.held_out,
+                    listener_cost: reply.listener_cost,
+                    error: None,
+                };
+                pins::restore(&mut slate, request, pin_count);
+                slate
+            }
             Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {
                 self.slate_with(request, size, hold_out, history).await
             }

@@ -13,7 +13,7 @@ pub(super) fn is_track_id(text: &str) -> bool {
 }
 
 /// Whether a node would refuse or misplace this candidate.
-pub(super) fn is_faulty(track_id: &str, relevance: f64) -> bool {
+fn is_faulty(track_id: &str, relevance: f64) -> bool {
     relevance > RELEVANCE_MAX || !is_track_id(track_id)
 }
 

@@ -92,6 +92,7 @@ mod opt_in;
 mod outage;
 mod outcome;
 mod own_slate;
+mod pins;
 mod pool;
 mod rank;
 mod ranking;

@@ -160,10 +160,7 @@ impl Ranking {
     /// The share of the summed relevance that lifts take from a slate of this size, such as 0.02 for 2 %. Tracks that
     /// are pinned by a huge relevance are left out of the sum, as they are on a node.
     pub fn listener_cost(&self, size: usize) -> f64 {
-        let total = sum_without_pins(&self.organic(size));
-        let lost: f64 = self.displaced(size).iter().map(|track| clamped(track.relevance)).sum();
-        let gained: f64 = self.entered(size).map(|track| clamped(track.relevance)).sum();
-        if lost > gained { ((lost - gained) / total).min(1.0) } else { 0.0 }
+        cost_of_promotion(&self.organic(size), self.displaced(size), self.entered(size))
     }
 
     /// The unclaimed offers of all tracks in a slate of this size, in its order.
@@ -270,6 +267,17 @@ impl Ranking {
 /// The nearest valid relevance. NaN counts as 0.
 pub(super) fn clamped(relevance: f64) -> f64 {
     if relevance > 0.0 { relevance.min(RELEVANCE_MAX) } else { 0.0 }
+}
+
+/// The listener cost if the `entered` tracks replace the `displaced` ones. `organic` is the sorted slate without promotion.
+pub(super) fn cost_of_promotion<'a>(
+    organic: &[&RankedTrack],
+    displaced: impl IntoIterator<Item = &'a RankedTrack>,
+    entered: impl IntoIterator<Item = &'a RankedTrack>,
+) -> f64 {
+    let lost: f64 = displaced.into_iter().map(|track| clamped(track.relevance)).sum();
+    let gained: f64 = entered.into_iter().map(|track| clamped(track.relevance)).sum();
+    if lost > gained { ((lost - gained) / sum_without_pins(organic)).min(1.0) } else { 0.0 }
 }
 
 /// The summed relevance of a slate that is sorted by relevance. It leaves out relevances above the valid range, and then

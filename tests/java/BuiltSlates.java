@@ -54,9 +54,30 @@ final class BuiltSlates {
         ScoreResponse noOffers = ScoreResponse.getDefaultInstance();
         try (Prepared node = new Prepared(Status.UNIMPLEMENTED, noOffers, noOffers, Status.INVALID_ARGUMENT)) {
             Retries.check(shown(call.build(node, request("anna"), DEADLINE)), "[a, b] false");
-            Retries.check(shown(call.build(node, request("anna").add("x", 1e9), DEADLINE)), "[x, a] false");
+            Retries.check(shown(call.build(node, request("anna").add("", 2), DEADLINE)), "[, a] false");
             Retries.check(shown(call.build(node, request("anna"), DEADLINE)), "[a, b] true");
             Retries.check(List.of(node.slates.size(), node.scores.size()), List.of(2, 2));
+        }
+        // A pin is sent with a valid relevance, and comes back with its own. It does not count in the listener cost.
+        BuildSlateResponse pinned = BUILT.toBuilder()
+            .setTracks(0, SlateTrack.newBuilder().setTrackId("(faulty candidate 3)").setCandidate(3).setRelevance(1e6))
+            .build();
+        try (Prepared node = new Prepared(pinned)) {
+            Slate slate = call.build(node, request("anna").add("p", 1e9), DEADLINE);
+            Retries.check(node.slates.get(0).getRelevances(3), 1e6);
+            Retries.check(shown(slate), "[p, c] false");
+            Retries.check(List.of(slate.tracks().get(0).relevance(), slate.listenerCost()), List.of(1e9, 0.5));
+        }
+        // Pins that a node could misplace get a request for offers.
+        for (RankRequest request : List.of(
+                request("anna").add("q", 2e6).add("r", 2e6),
+                request("anna").add("q", 6e5),
+                request("anna").add("p", 2e6),
+                request("anna").add("p", 0.1))) {
+            try (Prepared node = new Prepared(noOffers)) {
+                call.build(node, request.add("p", 1e9), DEADLINE);
+                Retries.check(List.of(node.slates.size(), node.scores.size()), List.of(0, 1));
+            }
         }
         // During an outage, only the first listener's request is sent.
         try (Prepared node = new Prepared()) {

@@ -39,6 +39,22 @@ class BuiltSlates(Blocking):
         self.assertEqual(client.build_slate({}, 2, **WHO), Slate([]))
         self.assertEqual(list(map(type, requests)), [BuildSlateRequest, ScoreRequest, ScoreRequest])
 
+    def test_pins_are_sent_with_a_valid_relevance_and_come_back_in_their_true_order(self):
+        placeholders = [{"track_id": f"(faulty candidate {position})"} for position in (3, 4)]
+        client, requests = self.serve(
+            BuildSlateResponse(tracks=[*placeholders, *BUILT.tracks], displaced=BUILT.displaced)
+        )
+        slate = client.build_slate(RELEVANCES | {"q": 2e6, "p": float("inf")}, 4, **WHO)
+        self.assertEqual(requests[0].relevances, [0.8, 1.0, 0.9, 1e6, 1e6])
+        self.assertEqual(slate, Slate(["p", "q", "a", "c"], {"c": PLACEMENT}))
+        self.assertAlmostEqual(slate.listener_cost, 0.1 / 1.9)
+
+    def test_pins_that_a_node_could_misplace_get_a_request_for_offers(self):
+        client, requests = self.serve(ScoreResponse())
+        for high in [{"q": 2e6, "r": 2e6}, {"q": 6e5}]:
+            self.assertEqual(client.build_slate(RELEVANCES | high | {"p": 3e6}, 2, **WHO), Slate(["p", "q"]))
+        self.assertEqual(list(map(type, requests)), [ScoreRequest] * 2)
+
     def test_a_refusal_is_logged_and_gives_the_slate_without_promotion(self):
         client, _ = self.serve(grpc.StatusCode.INVALID_ARGUMENT)
         with self.assertLogs("andante", "WARNING"):

@@ -5,6 +5,7 @@ mod histories;
 mod hold_outs;
 mod offers;
 mod own_slates;
+mod pins;
 mod reversals;
 mod scripted;
 mod slates;

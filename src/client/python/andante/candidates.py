@@ -16,6 +16,8 @@ RELEVANCE_MAX = 1_000_000.0
 PIN_RATIO = 20
 # Pins may be more than half of a slate only if they have at least this relevance.
 PIN_MAJORITY_RELEVANCE_MIN = 1_000.0
+# A boost multiplies a relevance by at most 11, so a track up to this relevance cannot displace a pin's placeholder.
+UNPINNED_RELEVANCE_MAX = 50_000.0
 
 
 def is_track_id(value: object) -> bool:
@@ -63,12 +65,20 @@ class Candidates:
                 self._best = sorted(tracks, key=relevances.__getitem__, reverse=True)
         return self._best[:count]
 
-    def are_valid(self) -> bool:
-        """Returns whether there are candidates, and a node would neither refuse nor misplace one of them."""
+    def pins(self, length: int) -> list[str] | None:
+        """Returns the tracks with a relevance above the valid range, most relevant first.
+
+        A 0.7.0 node ranks such a track last, so `sendable` gives it a placeholder with the highest valid relevance. The
+        result is None if a node might not return these placeholders as the first tracks of a slate of this length.
+        """
         relevances = self.relevances
-        if not max(relevances.values(), default=math.inf) <= RELEVANCE_MAX:
-            return False
-        return are_track_ids(relevances)
+        if max(relevances.values(), default=0.0) <= RELEVANCE_MAX:
+            return []
+        high = best_first({track: value for track, value in relevances.items() if value > UNPINNED_RELEVANCE_MAX})
+        pins = [track for track, value in high.items() if value > RELEVANCE_MAX]
+        if pins and (len(pins) > length or len(pins) < len(high)):
+            return None
+        return pins
 
     def sendable(self) -> dict[str, float]:
         """Returns the 500 most relevant candidates, with a placeholder for each that a node would refuse or misplace.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import lru_cache
@@ -9,7 +10,7 @@ from typing import Any
 
 import grpc
 
-from andante.candidates import CANDIDATES_MAX, Candidates
+from andante.candidates import CANDIDATES_MAX, Candidates, are_track_ids, clamped, sum_without_pins
 from andante.errors import AndanteError, TransientError, too_old
 from andante.history import History, ListenerHistory
 from andante.hold_out import is_held_out
@@ -56,7 +57,9 @@ class SlateCalls(ScoreCalls):
         why. While the cluster is down, calls return at once.
 
         The arguments mean the same as in `promote`. The client uses that method instead if the node is too old, a
-        candidate is faulty, or the slate is longer than 500 tracks. Otherwise the result's `offers` are empty.
+        track id is invalid, or the slate is longer than 500 tracks. Relevances above 1,000,000 pin their tracks, and
+        need that method only if the pins outnumber the slate or another relevance is above 50,000. The result has
+        `offers` only if it comes from `promote`.
 
         Raises:
             ValueError: An option is out of range or contradicts another one, or the client is closed.
@@ -78,11 +81,15 @@ class SlateCalls(ScoreCalls):
             "organic_depth": organic_depth,
             "hold_out_share": hold_out_share,
         }
-        if 0 < length <= CANDIDATES_MAX and candidates.are_valid():
+        pins = candidates.pins(length)
+        has_valid_ids = bool(candidates.relevances) and are_track_ids(candidates.relevances)
+        if 0 < length <= CANDIDATES_MAX and has_valid_ids and pins is not None:
             try:
                 check_texts(**texts)
                 self._outage.check()
-                sent = candidates.sendable() if len(candidates.relevances) > CANDIDATES_MAX else candidates.relevances
+                sent = candidates.relevances
+                if pins or len(sent) > CANDIDATES_MAX:
+                    sent = candidates.sendable()
                 request = packed_request(
                     BuildSlateRequest,
                     sent,
@@ -93,7 +100,8 @@ class SlateCalls(ScoreCalls):
                     hold_out=bool(hold_out_share) and is_held_out(listener_id, hold_out_share, hold_out_salt),
                     **fields,
                 )
-                return _slate(await self._build_or_begin_outage(request, deadline_s))
+                slate = _slate(await self._build_or_begin_outage(request, deadline_s))
+                return _with_pins(slate, pins, candidates) if pins else slate
             except AndanteError as error:
                 if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
                     self._log_first_refusal(error)
@@ -203,6 +211,19 @@ class SlateCalls(ScoreCalls):
             raise
         self._outage.record_answer()
         return reply
+
+
+def _with_pins(slate: Slate, pins: list[str], candidates: Candidates) -> Slate:
+    """Replaces the placeholders with the pins, in their true order.
+
+    It also computes the listener cost again, because a 0.7.0 node includes the placeholders in the sum.
+    """
+    relevances = candidates.relevances
+    lost = math.fsum(clamped(relevances[track]) for track in slate.displaced)
+    gained = math.fsum(clamped(relevances[track]) for track in slate.placements)
+    total = sum_without_pins(relevances[track] for track in candidates.best(len(slate.tracks)))
+    cost = min((lost - gained) / total, 1.0) if lost > gained else 0.0
+    return replace(slate, tracks=pins + slate.tracks[len(pins) :], listener_cost=cost)
 
 
 def _slate(reply: BuildSlateResponse) -> Slate:

@@ -252,7 +252,9 @@ public final class Client implements AutoCloseable {
      * Pass {@link HoldOut#NONE} to hold out nobody.
      *
      * <p>The client uses {@link #slate(RankRequest, int, HoldOut)} instead if the node is too old, the request has a
-     * cutoff or a faulty candidate, or the slate is longer than 500 tracks.
+     * cutoff or an invalid track id, or the slate is longer than 500 tracks. Relevances above 1,000,000 pin their
+     * tracks, and need that method only if the pins outnumber the slate, a pinned track is listed twice, or another
+     * relevance is above 50,000.
      */
     public Slate buildSlate(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
         return SlateCall.sorted(this, request, size, holdOut, deadline).run();

@@ -267,7 +267,8 @@ public final class Ranking {
         return tracks.stream().sorted(bestFirst(Track::relevance)).limit(size).toList();
     }
 
-    private static double listenerCost(List<Track> slate, List<Track> organic) {
+    /** Returns the listener cost of a slate. {@code organic} is the sorted slate without promotion. */
+    static double listenerCost(List<Track> slate, List<Track> organic) {
         double lost = sum(without(organic, slate)) - sum(without(slate, organic));
         return lost > 0 ? Math.min(1, lost / sumWithoutPins(organic)) : 0;
     }

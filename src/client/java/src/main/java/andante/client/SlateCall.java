@@ -183,7 +183,7 @@ final class SlateCall {
         }
         Slate sorted = SlateMessages.slate(given, reply, given.getTrackIdsCount() > Candidates.MAX);
         if (own.isEmpty()) {
-            return sorted;
+            return Pins.restore(given, sorted);
         }
         client.release(sorted.issued());
         return withoutPromotion(Refusals.tooOld("own slates", null));

@@ -22,12 +22,14 @@ final class SlateMessages {
         if (length <= 0 || length > Candidates.MAX || given.getCutoff() != 0) {
             return Optional.empty();
         }
-        for (int i = 0; i < given.getTrackIdsCount(); i++) {
-            if (Candidates.isFaulty(given.getTrackIds(i), given.getRelevances(i))) {
-                return Optional.empty();
-            }
+        if (!given.getTrackIdsList().stream().allMatch(Candidates::isTrackId)) {
+            return Optional.empty();
         }
-        ScoreRequest sent = given.getTrackIdsCount() > Candidates.MAX
+        boolean hasPins = Pins.count(given) > 0;
+        if (hasPins && !Pins.stayFirst(given, length)) {
+            return Optional.empty();
+        }
+        ScoreRequest sent = hasPins || given.getTrackIdsCount() > Candidates.MAX
             ? Candidates.sendable(given, new RankRequest(given).withoutOffers())
             : given;
         return Optional.of(message(sent, length, holdOut).build());
