@@ -269,6 +269,7 @@ class ScoreCalls:
         """Lets the node promote up to `slots` tracks. Play the reply's `slate`, and report each of its `placements`.
 
         The other arguments mean the same as in `offers`. After a lost reply, the slate has no promotion.
+        To update a `history`, record `Slate(list(reply.slate), {p.track_id: p for p in reply.placements})`.
 
         Raises:
             TransientError: No node replied within the deadline.
