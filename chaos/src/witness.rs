@@ -57,6 +57,8 @@ pub struct Witness {
     rpcs: Mutex<BTreeSet<&'static str>>,
     /// Settles that were acknowledged to clients.
     pub settles: AtomicU64,
+    /// When a node's process last started, in milliseconds of the run.
+    pub latest_start_ms: AtomicU64,
 }
 
 impl Witness {
@@ -72,6 +74,7 @@ impl Witness {
             left_out: AtomicU64::new(0),
             rpcs: Mutex::default(),
             settles: AtomicU64::new(0),
+            latest_start_ms: AtomicU64::new(0),
         })
     }
 
@@ -140,6 +143,9 @@ impl Witness {
                 None if *state_lost > 0 => self.markers.hit("unsynced-write-lost"),
                 None => {}
             }
+        }
+        if matches!(event, NodeEvent::Started { .. }) {
+            self.latest_start_ms.store(at_ms, Ordering::Relaxed);
         }
         if matches!(event, NodeEvent::Copied(Copied::Refused(_))) {
             self.markers.hit("copy-refused");

@@ -12,7 +12,10 @@ mod labels;
 mod plays;
 mod rights;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering},
+};
 
 use andante_api::v1;
 use andante_base::calendar;
@@ -39,6 +42,8 @@ const LATE_WINDOW_MS: u64 = 7 * DAY_MS;
 const PRICE_MICROS: i64 = 10_000;
 /// The operator confirms a clock within this time, even if a fault is in the way.
 const CONFIRMED_WITHIN_MS: u64 = 30_000;
+/// A node that has started learns within this time what the others have measured. It asks them every two seconds.
+const LEARNED_WITHIN_MS: u64 = 5_000;
 
 /// What a visit is sure to contain. The visits take turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -196,8 +201,9 @@ impl Accountant<'_> {
         self.client.pause(500).await;
     }
 
-    /// A node returns no credit for time that it has not measured, until the operator confirms its clock. A failed check of
-    /// credit is therefore repeated, but only if the status has asked for such a confirmation.
+    /// A node returns no credit for time that it has not measured, until another node tells it that time or the operator
+    /// confirms its clock. A failed check of credit is therefore repeated, but only if a node has just started, or if the
+    /// status has asked for such a confirmation.
     async fn with_confirmed_clocks<T>(&self, check: impl AsyncFn() -> Checked<T>) -> Checked<T> {
         loop {
             let confirmations = operator::clock_confirmations(self.client);
@@ -205,9 +211,11 @@ impl Accountant<'_> {
                 Ok(value) => return Ok(value),
                 Err(problem) => problem,
             };
-            self.client.witness.line(self.client.true_ms(), &format!("the accountant waits for the clock: {problem}"));
+            let now_ms = self.client.true_ms();
+            let is_learning = now_ms < self.client.witness.latest_start_ms.load(Ordering::Relaxed) + LEARNED_WITHIN_MS;
+            self.client.witness.line(now_ms, &format!("the accountant waits for the clock: {problem}"));
             self.client.pause(CONFIRMED_WITHIN_MS).await;
-            if operator::clock_confirmations(self.client) == confirmations {
+            if !is_learning && operator::clock_confirmations(self.client) == confirmations {
                 return Err(problem);
             }
         }
