@@ -9987,7 +9987,8 @@ pub struct BuildSlateRequest {
     /// Nodes before 0.8.0 ignore this field and sort the slate, so check `kept_own_slate` in the response.
     #[prost(bool, tag = "18")]
     pub own_slate: bool,
-    /// The tracks of your own slate that must stay, such as the seed of a radio. They count in no listener cost.
+    /// The tracks of your own slate that must stay, such as the seed of a radio. They count in no listener cost. One with
+    /// the relevance NaN ranks above all candidates.
     #[prost(string, repeated, tag = "19")]
     pub pinned_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
