@@ -13,7 +13,7 @@ pub use self::{
     clients::{Claimed, ClientEvent, Placed, SelectionChanged},
     nodes::{Appended, Applied, Copied, NodeEvent, Stored, Write},
     quote::QuoteId,
-    slates::{Built, Compared, Measured},
+    slates::{Built, Compared, Measured, RETURNING_SURFACE},
     token::{AllowanceId, TokenId, has_history},
 };
 

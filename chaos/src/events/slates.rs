@@ -2,6 +2,9 @@
 
 use andante_api::v1;
 
+/// Only the finished slates of returning listeners use this surface.
+pub const RETURNING_SURFACE: &str = "returning";
+
 /// A call for a finished slate that was answered.
 pub struct Built<'a> {
     /// Position of the node that received the request.

@@ -7,9 +7,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Found, Oracle, organic::Organic};
 use crate::{
-    events::{ClientEvent, Measured},
+    events::{ClientEvent, Measured, RETURNING_SURFACE},
     markers::Markers,
-    workloads::returning::{COST_MAX, SURFACE},
+    workloads::returning::COST_MAX,
 };
 
 const TOLERANCE: f64 = 0.05;
@@ -49,10 +49,10 @@ impl Oracle for ListenerCost {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
-            ClientEvent::Building { node, request } if request.surface == SURFACE => {
+            ClientEvent::Building { node, request } if request.surface == RETURNING_SURFACE => {
                 self.calls.entry(*node).or_default().sent += 1;
             }
-            ClientEvent::Built(built) if built.request.surface == SURFACE => {
+            ClientEvent::Built(built) if built.request.surface == RETURNING_SURFACE => {
                 let cost = Organic::cost_as_if_played(built);
                 self.calls.entry(built.node).or_default().answered.push((built.called_ms, cost));
             }
@@ -111,7 +111,7 @@ mod tests {
     /// A node has returned ten hold-outs at 1,000 ms, each of which would have cost 1 %. One more reply was lost.
     fn holds(started_ms: u64, slates: f64, cost: f64) -> bool {
         let request = &v1::BuildSlateRequest {
-            surface: SURFACE.into(),
+            surface: RETURNING_SURFACE.into(),
             track_ids: vec!["organic".into(), "promoted".into()],
             relevances: vec![1.0, 0.99],
             slate_length: 1,

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use andante_server::node::Node;
 
-use crate::{clock::true_elapsed, events::Measured, witness::Witness, workloads::returning::SURFACE};
+use crate::{
+    clock::true_elapsed,
+    events::{Measured, RETURNING_SURFACE},
+    witness::Witness,
+};
 
 const READ_EVERY: Duration = Duration::from_secs(2);
 
@@ -14,7 +18,7 @@ pub(super) async fn watch(position: usize, node: &Node, witness: &Witness) {
     loop {
         tokio::time::sleep(READ_EVERY).await;
         let costs = node.router().sample_listener_costs();
-        let shown = costs.into_iter().find(|cost| cost.surface == SURFACE).unwrap_or_default();
+        let shown = costs.into_iter().find(|cost| cost.surface == RETURNING_SURFACE).unwrap_or_default();
         let at_ms = true_elapsed().as_millis() as u64;
         witness.measured(&Measured { node: position, started_ms, at_ms, slates: shown.slates, cost: shown.cost });
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use andante_api::v1::{self, OutcomeKind};
 
 use self::listener::Listener;
-pub use self::request::{COST_MAX, SURFACE};
+pub use self::request::COST_MAX;
 use super::{
     campaigns::{self, ALBUM, RUNNER_UP},
     claims, reports,

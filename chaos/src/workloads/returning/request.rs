@@ -6,11 +6,10 @@ use andante_api::v1;
 use super::listener::Listener;
 use crate::{
     dice::Dice,
+    events::RETURNING_SURFACE,
     workloads::campaigns::{self, ALBUM, RUNNER_UP},
 };
 
-/// Only the finished slates of returning listeners use this surface.
-pub const SURFACE: &str = "returning";
 /// No such slate costs more. Three places lose at most 0.04 each, and the unpinned tracks add up to more than 9.
 pub const COST_MAX: f64 = 0.014;
 /// Both boosts lift a contender above the weak tracks, and neither lifts it above the strong ones.
@@ -39,7 +38,7 @@ pub(super) fn draw(dice: &Dice, listener: &Listener) -> v1::BuildSlateRequest {
     candidates.push(candidate(campaigns::track(RUNNER_UP, 0), CONTENDER));
     let mut request = v1::BuildSlateRequest {
         listener_id: listener.id.clone(),
-        surface: SURFACE.to_owned(),
+        surface: RETURNING_SURFACE.to_owned(),
         market: "DE".to_owned(),
         candidates,
         slate_length: levels.len() as u32,
@@ -71,7 +70,7 @@ fn make_own(dice: &Dice, request: &mut v1::BuildSlateRequest) {
 
 /// The request for offers with the same candidates. It has another surface, because a node can only estimate their cost.
 pub(super) fn for_scores(request: v1::BuildSlateRequest) -> v1::ScoreRequest {
-    v1::ScoreRequest { surface: format!("{SURFACE}-scores"), ..request.into_score_request() }
+    v1::ScoreRequest { surface: format!("{RETURNING_SURFACE}-scores"), ..request.into_score_request() }
 }
 
 fn candidate(track_id: String, relevance: f64) -> v1::Candidate {
