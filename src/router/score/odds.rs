@@ -1,6 +1,9 @@
 //! What each bid of a logged request had to beat, and how likely it was to win.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use andante_actor::cell::Standing;
 use andante_api::v1::DecisionReason;
@@ -63,8 +66,10 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
             }
             let (admitted, price_micros, score_at) = cell.bid_by_draw(query, scoring.context, (track, relevance));
             let to_beat = own_rivals.to_beat(cell.key, candidate);
-            let score_at =
-                |draw: f64| Some(score_at(draw)).filter(|score| relevance * (1.0 + score) > to_beat).unwrap_or(0.0);
+            let has_room = |score: &f64| {
+                to_beat.is_none_or(|rival| best_first(&(relevance * (1.0 + score), candidate), &rival).is_lt())
+            };
+            let score_at = |draw: f64| Some(score_at(draw)).filter(has_room).unwrap_or(0.0);
             let won = if is_opt_in { &opt_ins } else { &paid }.probability(candidate, cell.key, price_micros, score_at);
             if won > 0.0 && (bidders.contains(&cell.key) || cell.can_deliver(query)) { admitted * won } else { 0.0 }
         };
@@ -88,17 +93,22 @@ impl OwnRivals {
             values.entry(bid.campaign).or_default().push((value, bid.candidate));
         }
         let with_room = |(campaign, mut values): (u64, Vec<(f64, u32)>)| {
-            values.sort_unstable_by(|one, other| other.0.total_cmp(&one.0));
+            values.sort_unstable_by(best_first);
             Some((campaign, (auction.cap_room(campaign)?, values)))
         };
         Self(values.into_iter().filter_map(with_room).collect())
     }
 
-    /// The value that a candidate must beat to be among those that its campaign's cap has room for.
-    fn to_beat(&self, campaign: u64, candidate: u32) -> f64 {
-        let Some((room, values)) = self.0.get(&campaign) else { return 0.0 };
-        values.iter().filter(|(_, other)| *other != candidate).nth(room - 1).map_or(0.0, |(value, _)| *value)
+    /// The bid that a candidate must beat to be among those that its campaign's cap has room for.
+    fn to_beat(&self, campaign: u64, candidate: u32) -> Option<(f64, u32)> {
+        let (room, values) = self.0.get(&campaign)?;
+        values.iter().filter(|(_, other)| *other != candidate).nth(room - 1).copied()
     }
+}
+
+/// Orders boosted values with their candidates as the contest does. Of two equal values, the earlier candidate's wins.
+fn best_first(one: &(f64, u32), other: &(f64, u32)) -> Ordering {
+    other.0.total_cmp(&one.0).then(one.1.cmp(&other.1))
 }
 
 /// The bids that have competed in the round of the paid campaigns, and in that of the opt-ins.
