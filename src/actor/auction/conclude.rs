@@ -10,7 +10,7 @@ use crate::cell::{CAPPED, Cell, ScoreQuery, SlateBid, Standing};
 pub struct Concluded {
     /// What the surface's meter learns from the slate.
     pub cost: SlateCost,
-    /// If the request is explained, the bids of this node's cells that did not win.
+    /// The losing bids of this node's cells. They are listed only if the request needs an explanation.
     pub losers: Vec<Loser>,
 }
 

@@ -43,7 +43,7 @@ use super::{record::Balance, report::Exchange, world::Fate};
 
 /// The position of the node that leads the shard.
 const LEADER: usize = 0;
-/// The first nodes up to this number have a replica of the shard.
+/// How many nodes have a replica of the shard. They are the first nodes.
 const REPLICAS: usize = 3;
 
 /// The time from a tick until its log entry is applied. It covers a round trip and a sync of the disks.
