@@ -178,7 +178,12 @@ impl Access {
     /// # Errors
     /// The header has no valid token.
     pub fn authenticate(&self, authorization: Option<&[u8]>, now_ms: u64) -> Result<Grant, Denied> {
-        self.table.load().authenticate(authorization, now_ms).inspect(|grant| self.callers.note_use(&grant.0, now_ms))
+        let mut result = self.table.load().authenticate(authorization, now_ms);
+        if matches!(result, Err(Denied::Unknown)) {
+            self.refresh();
+            result = self.table.load().authenticate(authorization, now_ms);
+        }
+        result.inspect(|grant| self.callers.note_use(&grant.0, now_ms))
     }
 
     /// All tokens, by name.

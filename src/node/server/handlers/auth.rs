@@ -12,7 +12,7 @@ use andante_base::{
     feature,
     rpc::Method,
 };
-use andante_management::requests::error::ApiError;
+use andante_management::{ReadError, requests::error::ApiError};
 use futures::{
     Stream, StreamExt as _,
     future::{Either, Ready, pending, ready},
@@ -31,6 +31,9 @@ const OPEN: &str = "/grpc.health.v1.Health/";
 
 /// How often an idle stream checks its token.
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// When a caller should retry a token that a starting node does not know yet.
+const RETRY_AFTER_MS: u64 = 200;
 
 /// What a call needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,6 +121,11 @@ impl Guard {
                 Denied::Bound
             }
             (_, Ok(_)) => return Ok(()),
+            // A client gives up after UNAUTHENTICATED, but this node may only lack the token's entry in its directory.
+            (_, Err(Denied::Unknown)) if !self.node.has_caught_up() => {
+                let reason = "this node has just started, and cannot check the access token yet".to_owned();
+                return Err(ApiError::Read(ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }).into());
+            }
             (_, Err(denied)) => denied,
         };
         if let (Needs::Role(role), None) = (needs, &person) {

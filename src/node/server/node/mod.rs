@@ -172,6 +172,11 @@ impl Node {
         &self.settings
     }
 
+    /// Whether this node's copy of the directory has everything that was acknowledged before the node started.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.cluster_settings.confirmed()
+    }
+
     /// The cluster's settings as they are in force on this node.
     pub fn cluster_settings(&self) -> ClusterSettings {
         self.cluster_settings.get()

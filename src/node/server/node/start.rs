@@ -36,7 +36,7 @@ use ractor::{Actor, ActorRef};
 use tokio::{
     runtime::Handle,
     task::JoinHandle,
-    time::{Duration, Instant, timeout_at},
+    time::{Duration, Instant, sleep, timeout_at},
 };
 use tonic::service::Routes;
 
@@ -54,6 +54,7 @@ use super::{
 
 /// The timeout of a start. A single node leads all its shards within moments, unless its disk is slow.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
 
 impl Node {
     /// Recovers or creates the node's state, joins a cluster if it is configured to, and starts the shards. A single
@@ -219,6 +220,13 @@ impl Node {
             leads.with_context(|| format!("shard {} found no leader", shard.id))??;
         }
         timeout_at(deadline, self.topology.until_ready()).await.context("the catalog did not get in sync")?;
+        // A single node can then tell a wrong access token at its first call.
+        let caught_up = async {
+            while !self.has_caught_up() {
+                sleep(CATCH_UP_PAUSE).await;
+            }
+        };
+        timeout_at(deadline, caught_up).await.context("the directory found no leader")?;
         Ok(())
     }
 }
