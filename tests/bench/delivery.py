@@ -227,8 +227,14 @@ async def measure(addresses: list[str], args: argparse.Namespace) -> dict[str, A
 
 
 @contextmanager
-def cluster(program: Path, port: int, count: int = 3, options: Sequence[str] = ()) -> Iterator[list[str]]:
-    """Runs one node or three, and yields their gRPC addresses. Each has three loopback ports: gRPC, HTTP and peers."""
+def cluster(
+    program: Path, port: int, count: int = 3, options: Sequence[str] = (), *, shards: int = 3, serve_only: int = 0
+) -> Iterator[list[str]]:
+    """Runs a cluster, and yields the gRPC addresses. Each node has three loopback ports: gRPC, HTTP and peers.
+
+    The last `serve_only` of the nodes hold no shard.
+    """
+    holding = count - serve_only
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ANDANTE", "OTEL_"))}
     addresses = [f"127.0.0.1:{port + 3 * node}" for node in range(count)]
     with ExitStack() as stack:
@@ -261,13 +267,23 @@ def cluster(program: Path, port: int, count: int = 3, options: Sequence[str] = (
             command = [str(program), *arguments, "--addr", addresses[0]]
             return subprocess.run(command, env=environment, capture_output=True, text=True, check=False).stdout.strip()
 
-        start(0, "--shards=3")
+        start(0, f"--shards={shards}")
         # The log proves that the port belongs to this node and not to one that was already running.
         next(_ for _ in wait("the first node did not start") if "serves gRPC" in (folder / "0.log").read_text())
         token = next(filter(None, (ask("access", "join-token") for _ in wait("there was no join token"))))
-        for node in range(1, count):
-            start(node, f"--join=127.0.0.1:{port + 2}", ANDANTE_JOIN_TOKEN=token)
-        next(_ for _ in wait("the cluster did not form") if count == 1 or "survives 1" in ask("cluster", "status"))
+
+        def join(nodes: range, *arguments: str) -> None:
+            for node in nodes:
+                start(node, f"--join=127.0.0.1:{port + 2}", *arguments, ANDANTE_JOIN_TOKEN=token)
+            logs = [folder / f"{node}.log" for node in nodes]
+            next(_ for _ in wait("a node did not join") if all("serves gRPC" in log.read_text() for log in logs))
+
+        join(range(1, holding))
+        next(_ for _ in wait("the cluster did not form") if holding == 1 or "survives 1" in ask("cluster", "status"))
+        if holding > 3:
+            rebalance = ["cluster", "rebalance", "--wait", "--moves-at-once=8"]
+            next(_ for _ in wait("the shards did not spread") if ask(*rebalance))
+        join(range(holding, count), "--serve-only")
         yield addresses
 
 
