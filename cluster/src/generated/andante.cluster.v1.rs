@@ -1059,7 +1059,7 @@ pub struct LeadsNotice {
     #[prost(bool, tag = "7")]
     pub disk_full: bool,
     /// Zeros that make the notice larger than one network packet. An idle link then also breaks when its path drops large
-    /// packets, so the nodes find another path before a request needs one.
+    /// packets, so the nodes find another path before a request needs one. The links of a node take turns to get them.
     #[prost(bytes = "bytes", tag = "8")]
     pub padding: ::prost::bytes::Bytes,
     /// How long a sync of the sender's log takes. Programs before version 0.6.0 send none of the fields from here on.

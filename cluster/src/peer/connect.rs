@@ -39,9 +39,10 @@ use crate::{
 
 /// Resolving, connecting, TLS and greeting together.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection without traffic for this long is checked by a ping...
-pub(super) const KEEPALIVE: Duration = Duration::from_secs(1);
-/// ...and closed if the ping has no answer for this long: well within one and a half longest election timeouts.
+/// A connection without traffic for this long is checked by a ping. Nodes send each other something every second, so a
+/// connection that is in use needs no pings.
+pub(super) const KEEPALIVE: Duration = Duration::from_millis(1_250);
+/// The connection is closed if the ping has no answer for this long.
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Flow control: unread bytes in flight of one stream, and of a whole connection. Enough for 10 Gbit/s at 3 ms.
 pub(super) const STREAM_WINDOW_BYTES: u32 = 4 << 20;

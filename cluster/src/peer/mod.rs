@@ -109,10 +109,13 @@ pub enum AskError {
     Unknown,
 }
 
-/// How often every peer is sent the list of groups that this node leads, changed or not: a notice may be lost.
-const LEADS_EVERY: Duration = Duration::from_secs(1);
+/// How often every peer is sent the list of groups that this node leads, changed or not: a notice may be lost. A node
+/// that writes sends one with each of its marks, a little more than a second apart, and then needs no further one.
+const LEADS_EVERY: Duration = Duration::from_millis(1_100);
 /// The size of the largest Ethernet packet. See [`LeadsNotice::padding`].
 const PADDING_BYTES: usize = 1_500;
+/// The links that get a padded notice in one round. They take turns, so that padding does not grow with the cluster.
+const PADDED_LINKS: usize = 2;
 /// How long a shutdown waits for frames to go out, and then for calls of peers to end.
 const DRAIN_FRAMES: Duration = Duration::from_millis(500);
 const DRAIN_CALLS: Duration = Duration::from_secs(3);
@@ -241,6 +244,7 @@ impl Inner {
 
     /// Sends every peer the list of groups that this node leads, after changes and regularly.
     async fn send_leads(self: Arc<Self>, handler: Arc<dyn PeerHandler>) {
+        let mut turn = 0;
         loop {
             tokio::select! {
                 () = self.leads_changed.notified() => {}
@@ -248,9 +252,15 @@ impl Inner {
                 () = self.stop.cancelled() => return,
                 () = self.connector.closed.cancelled() => return,
             }
-            let notice = LeadsNotice { padding: Bytes::from_static(&[0; PADDING_BYTES]), ..handler.leads() };
-            for link in self.links.read().values() {
-                link.send(None, Frame { group: 0, call: 0, body: Some(Body::Leads(notice.clone())) });
+            let notice = handler.leads();
+            let links = self.links.read();
+            turn = (turn + PADDED_LINKS) % links.len().max(1);
+            for (position, link) in links.values().enumerate() {
+                let mut notice = notice.clone();
+                if (position + turn) % links.len() < PADDED_LINKS {
+                    notice.padding = Bytes::from_static(&[0; PADDING_BYTES]);
+                }
+                link.send(None, Frame { group: 0, call: 0, body: Some(Body::Leads(notice)) });
             }
         }
     }

@@ -99,6 +99,9 @@ impl Paths {
         let mut paths = self.0.lock();
         let Some(path) = paths.get_mut(&peer) else { return };
         path.reaches = reaches;
+        if paths.values().all(|path| path.is_linked && !path.is_missed_by_most) {
+            return;
+        }
         let counted = || paths.values().filter(|path| !path.is_serve_only);
         let linked = || counted().filter(|path| path.is_linked);
         if 2 * (linked().count() + 1) > counted().count() + 1 {
