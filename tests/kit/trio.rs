@@ -177,15 +177,23 @@ impl Trio {
 
     /// Serves a node's API on a free port.
     pub async fn serve(&self, i: Position) -> ServedApi {
+        self.serve_as(i, ServeConfig::plain(16, PATIENCE)).await
+    }
+
+    /// The same for an API that needs access tokens.
+    pub async fn serve_with_auth(&self, i: Position) -> ServedApi {
+        self.serve_as(i, ServeConfig { auth: true, ..ServeConfig::plain(16, PATIENCE) }).await
+    }
+
+    async fn serve_as(&self, i: Position, config: ServeConfig) -> ServedApi {
         let env = self.env(i);
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let listeners = Listeners::bind(&env, any, any).await.expect("listens");
         let addr = listeners.grpc_addr();
         let channel = channel_to(endpoint(addr), Arc::new(Pipes));
         let node = self.node(i).clone();
-        let serving = tokio::spawn(async move {
-            serve(node, &env, listeners, ServeConfig::plain(16, PATIENCE), Box::pin(std::future::pending())).await
-        });
+        let serving =
+            tokio::spawn(async move { serve(node, &env, listeners, config, Box::pin(std::future::pending())).await });
         ServedApi { channel, addr, serving: serving.abort_handle() }
     }
 

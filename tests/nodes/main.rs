@@ -17,6 +17,7 @@ mod holders;
 mod leadership;
 mod lists;
 mod mutants;
+mod news;
 mod node;
 mod offers;
 mod owners;

@@ -21,6 +21,8 @@ pub(super) struct State {
     leader_lacks_tokens: AtomicBool,
     /// The latest answer showed that the cell gets no allowance, and that the leader reads reports in calls for tokens.
     relies_on_leader: AtomicBool,
+    /// A bid or a winner has found no token, and the leader has neither granted nor refused an allowance since.
+    misses_tokens: AtomicBool,
 }
 
 /// A cell's side of the exchange with its leader.
@@ -86,6 +88,8 @@ impl<'a> Follower<'a> {
         if report.runs_out && answer.granted.is_empty() && !answer.is_refused {
             // The leader may be granting an allowance now. The cell must fetch it even if no more traffic comes.
             self.0.schedule().request_step();
+        } else {
+            self.state().misses_tokens.store(false, Ordering::Relaxed);
         }
         self.state().leader_lacks_tokens.store(!answer.has_tokens, Ordering::Relaxed);
         let relies_on_leader =
@@ -159,6 +163,18 @@ impl<'a> Follower<'a> {
         let has_unusable = || !self.can_count(query, settings) && self.0.shard.gets_histories(query.monotonic_ms);
         self.leader_has_tokens()
             || (self.relies_on_leader() || has_unusable()) && self.0.can_get_allowance(query.moment())
+    }
+
+    /// Has the next tick send the cell's request for an allowance, which would otherwise wait for the regular call.
+    pub(super) fn note_missing_token(self) {
+        if !self.misses_tokens() && !self.relies_on_leader() && !self.0.shard.hosts_actors() {
+            self.state().misses_tokens.store(true, Ordering::Relaxed);
+            self.0.schedule().wake_now();
+        }
+    }
+
+    pub(super) fn misses_tokens(self) -> bool {
+        self.state().misses_tokens.load(Ordering::Relaxed)
     }
 
     pub(super) fn relies_on_leader(self) -> bool {

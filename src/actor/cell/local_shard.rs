@@ -332,11 +332,6 @@ impl LocalShard {
         }
         self.timers.lock().first().map_or(u64::MAX, |(at_ms, _)| *at_ms)
     }
-
-    /// Whether cells saw traffic lately.
-    pub fn has_traffic(&self) -> bool {
-        !self.woken.lock().is_empty() || !self.timers.lock().is_empty()
-    }
 }
 
 #[cfg(test)]
@@ -396,9 +391,9 @@ mod tests {
         [3, 1].into_iter().for_each(|campaign| shard.wake(campaign));
         [(700, 2), (500, 4), (500, 3)].into_iter().for_each(|(at_ms, campaign)| shard.set_timer(at_ms, campaign));
         assert_eq!(shard.take_woken(499), [(3, WakeReason::Requested), (1, WakeReason::Requested)]);
-        assert!(!shard.needs_tick(499) && shard.needs_tick(500) && shard.has_traffic());
+        assert!(!shard.needs_tick(499) && shard.needs_tick(500));
         assert_eq!(shard.take_woken(699), [(3, WakeReason::Timer(500)), (4, WakeReason::Timer(500))]);
         assert_eq!(shard.take_woken(700), [(2, WakeReason::Timer(700))]);
-        assert!(shard.take_woken(u64::MAX).is_empty() && !shard.has_traffic());
+        assert!(shard.take_woken(u64::MAX).is_empty() && shard.due_ms() == u64::MAX);
     }
 }

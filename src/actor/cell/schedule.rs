@@ -108,6 +108,16 @@ impl<'a> Schedule<'a> {
 
     /// Returns whether the cell should step at this tick. If it should not, sets the timer.
     pub fn poll(self, reason: WakeReason, at: Moment) -> bool {
+        self.poll_by(reason, at, |outlook, backlog| outlook.due_ms(at, backlog))
+    }
+
+    /// The same on a follower that makes its next regular call to the leader at this monotonic time.
+    pub fn poll_report(self, reason: WakeReason, at: Moment, call_ms: u64) -> bool {
+        let flight_ms = self.0.view().settings.flight_ms();
+        self.poll_by(reason, at, |outlook, backlog| outlook.report_ms(at, backlog, flight_ms, call_ms))
+    }
+
+    fn poll_by(self, reason: WakeReason, at: Moment, due_ms: impl FnOnce(Outlook, Backlog) -> u64) -> bool {
         let timer_ms = self.state().timer_ms.load(Ordering::Relaxed);
         match reason {
             WakeReason::Requested => self.state().woken.store(false, Ordering::Release),
@@ -115,7 +125,7 @@ impl<'a> Schedule<'a> {
             WakeReason::Timer(at_ms) if at_ms != timer_ms => return false,
             WakeReason::Timer(_) => {}
         }
-        let due_ms = self.outlook(self.0.tokens().block().as_deref()).due_ms(at, self.backlog(at.monotonic_ms));
+        let due_ms = due_ms(self.outlook(self.0.tokens().block().as_deref()), self.backlog(at.monotonic_ms));
         if due_ms <= at.monotonic_ms {
             self.sleep();
             return true;
@@ -237,6 +247,8 @@ impl<'a> Schedule<'a> {
                 && !follower.relies_on_leader()
                 && follower.may_hold(monotonic_ms),
             quiet: self.quiet(),
+            misses_tokens: follower.misses_tokens(),
+            is_recalled: cell.tokens().has_recalled_shrinks(),
         }
     }
 }

@@ -324,6 +324,7 @@ impl Cell {
     fn needs_answer(&self, query: &ScoreQuery) {
         if query.intent != Intent::Preview {
             self.schedule().end_quiet();
+            self.follower().note_missing_token();
         }
     }
 
@@ -384,7 +385,10 @@ impl Cell {
         }
         match self.follower().can_count(query, settings).then(|| self.take_here(query, settings)) {
             Some(decided @ (Ok(_) | Err(TakeRefused::FrequencyCap))) => decided,
-            _ if self.follower().expects_token(query, settings) => Err(TakeRefused::AtLeader),
+            _ if self.follower().expects_token(query, settings) => {
+                self.follower().note_missing_token();
+                Err(TakeRefused::AtLeader)
+            }
             _ => Err(TakeRefused::NoAllowance),
         }
     }

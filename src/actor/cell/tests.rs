@@ -347,7 +347,7 @@ fn a_cell_with_little_traffic_gets_few_turns() {
     }
     assert_eq!(step_if_due(20_000), 11, "the first ones come sooner");
     assert_eq!((step_if_due(30_000), step_if_due(40_000)), (12, 12), "nothing to do without traffic");
-    assert!(!cell.shard.has_traffic());
+    assert_eq!(cell.shard.due_ms(), u64::MAX);
 }
 
 #[test]

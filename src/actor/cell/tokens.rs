@@ -250,4 +250,11 @@ impl<'a> Tokens<'a> {
     pub(super) fn has_shrinks(self) -> bool {
         !self.state().shrinks.lock().is_empty()
     }
+
+    /// Whether a pause or a recall has caused one of them. An owner's change may be waiting for it.
+    pub(super) fn has_recalled_shrinks(self) -> bool {
+        let view = self.0.view();
+        let is_recalled = |shrink: &Shrink| !view.settings.active || shrink.number < view.settings.recalled_below;
+        self.state().shrinks.lock().iter().any(is_recalled)
+    }
 }

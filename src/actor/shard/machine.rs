@@ -61,7 +61,11 @@ impl Machine for BookMachine {
                 shard.writes.fetch_add(writes.max(1), Ordering::Relaxed);
                 let mut book = shard.book.write();
                 let before_ms = book.shard_time_ms();
+                let stamps = (book.accounts_stamp(), book.rights_stamp());
                 let reply = book.apply(&command);
+                if stamps != (book.accounts_stamp(), book.rights_stamp()) {
+                    shard.observer.stamped(shard.id);
+                }
                 FrequencyCap::follow_command(&book, |key| shard.cell(key));
                 if !book.last_effects().played.is_empty() {
                     let mut usual_skips = shard.local.usual_skips();

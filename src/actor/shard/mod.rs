@@ -56,6 +56,8 @@ pub trait CellObserver: Send + Sync + 'static {
     fn published(&self, cell: &Arc<Cell>);
     /// A cell's campaign was removed.
     fn removed(&self, cell: &Arc<Cell>);
+    /// An account or the rights to a track have changed.
+    fn stamped(&self, shard: ShardId);
     /// The log was applied up to an index; the changes of cells were reported before.
     fn applied(&self, shard: ShardId, index: u64);
     /// The replica is being removed: its cells go next, although their campaigns still exist.

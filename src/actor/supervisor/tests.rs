@@ -40,6 +40,7 @@ struct NoCatalog;
 impl CellObserver for NoCatalog {
     fn published(&self, _: &Arc<Cell>) {}
     fn removed(&self, _: &Arc<Cell>) {}
+    fn stamped(&self, _: ShardId) {}
     fn applied(&self, _: ShardId, _: u64) {}
     fn leaving(&self, _: ShardId) {}
     fn restored(&self, _: ShardId) {}

@@ -226,6 +226,8 @@ metrics! {
         "Promoted tracks in this node's catalog";
     pub catalog_snapshots: Counter = "catalog", "snapshots",
         "Times the catalog loaded a whole shard from a replica on another node";
+    pub catalog_messages: Counter = "catalog", "messages",
+        "Snapshots, changes and heartbeats that the catalog received in streams from other nodes";
     catalog_lag_entries: GaugeBy<u32> = "catalog_lag", "entries",
         "How many log entries the catalog is behind, by shard. It is -1 if the catalog is not following the shard";
 

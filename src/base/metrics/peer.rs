@@ -137,6 +137,11 @@ impl PeerMetrics {
         Self { calls, in_flight }
     }
 
+    /// The calls of this kind that have ended, whatever their outcome.
+    pub fn count(&self, call: PeerCall) -> u64 {
+        self.calls[call as usize].outcomes.iter().map(Counter::get).sum()
+    }
+
     /// Calls to a node that are not answered yet.
     pub fn in_flight(&self, node: u64) -> Gauge {
         self.in_flight.get_or_create(&[("node", node)]).clone()

@@ -38,6 +38,11 @@ impl Book {
         self.account_stamps.len()
     }
 
+    /// The highest stamp of an account, or 0 if there is none.
+    pub fn accounts_stamp(&self) -> u64 {
+        self.account_stamps.last_key_value().map_or(0, |(stamp, _)| *stamp)
+    }
+
     /// The accounts with a stamp above this one, in the order of their stamps.
     pub fn accounts_since(&self, stamp: u64) -> impl Iterator<Item = Account> {
         self.account_stamps.range(stamp.saturating_add(1)..).filter_map(|(_, key)| self.account_at(*key))
@@ -158,7 +163,7 @@ impl Book {
 
     /// Gives an account the highest stamp. Stamps follow the clock, so that they also rise across a forced recovery.
     fn renew_stamp(&mut self, key: u64, at_ms: u64) -> u64 {
-        let stamp = at_ms.max(self.account_stamps.last_key_value().map_or(1, |(last, _)| last + 1));
+        let stamp = at_ms.max(self.accounts_stamp() + 1);
         if let Some(old) = self.account_at(key) {
             self.account_stamps.remove(&old.stamp);
         }

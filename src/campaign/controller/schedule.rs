@@ -6,6 +6,9 @@
 //!
 //! The leader's answer can make a follower's cell [`Quiet`]. The cell then reports far less often, until it issues a token
 //! or needs something from the leader.
+//!
+//! A node calls each leader once a second anyway. A report that asks for nothing waits for that *regular call*, so that
+//! the calls between two nodes do not grow with their campaigns.
 
 use crate::{
     explain::NO_TRAFFIC_MS,
@@ -16,6 +19,10 @@ use crate::{
 const STEPS_MIN: u64 = 1_000;
 /// Longest interval between two steps of a cell that has reached its step threshold.
 pub const BUSY_INTERVAL_MAX_MS: u64 = 1_000;
+/// The time between a node's regular calls to a leader. A busy cell reports in each of them.
+pub const CALL_EVERY_MS: u64 = BUSY_INTERVAL_MAX_MS;
+/// In a shorter flight, no report waits for a regular call, because the pacer would get too few of them.
+const SHORT_FLIGHT_MS: u64 = 300_000;
 /// Longest interval of a cell below its threshold. It grows in proportion to the threshold.
 const SLOW_INTERVAL_MAX_MS: u64 = 30_000;
 /// A quiet follower that has traffic throughout reports at least this often in a flight.
@@ -146,6 +153,13 @@ pub struct Supply {
     pub issue_until_ms: u64,
 }
 
+impl Supply {
+    /// The monotonic time from which the unissued tokens must be returned, because the allowance has expired.
+    fn return_ms(self, at: Moment) -> u64 {
+        at.monotonic_ms + (self.issue_until_ms + 1).saturating_sub(at.now_ms)
+    }
+}
+
 /// The facts that show how long a cell's allowance will last.
 #[derive(Clone, Copy, Debug)]
 pub struct Outlook {
@@ -170,6 +184,10 @@ pub struct Backlog {
     pub may_request: bool,
     /// What the leader's latest answer allows a follower.
     pub quiet: Quiet,
+    /// A bid or a winner has found no token on this follower, and its request for an allowance is still open.
+    pub misses_tokens: bool,
+    /// The leader has recalled the unissued tokens that wait to be returned.
+    pub is_recalled: bool,
 }
 
 impl Outlook {
@@ -189,31 +207,66 @@ impl Outlook {
 
     /// The monotonic time at which the next step is due.
     pub fn due_ms(&self, at: Moment, backlog: Backlog) -> u64 {
-        let Self { site, cadence, takes, supply } = *self;
-        // Without new takes, a grant that was just refused is not requested again.
-        let is_used_up = takes > 0 && self.is_used_up_soon(at.monotonic_ms);
-        if backlog.is_urgent || supply.is_some_and(|supply| is_used_up || at.now_ms > supply.issue_until_ms) {
+        if backlog.is_urgent || self.needs_more(at) {
             return at.monotonic_ms;
         }
+        let regular_ms = self.regular_ms(backlog);
+        match self.supply {
+            // One step requests the next allowance in time. If that fails, the next step comes after the expiry.
+            Some(supply) => regular_ms.min(self.renewal_ms(supply, at).unwrap_or(supply.return_ms(at))),
+            None if backlog.may_request && !self.is_quiet(backlog) => {
+                regular_ms.min(self.cadence.last_step_ms + TICKS_BETWEEN_REQUESTS * self.site.tick_ms)
+            }
+            None => regular_ms,
+        }
+    }
+
+    /// The same for a follower's cell whose node makes its next regular call to the leader at `call_ms`. A request for
+    /// tokens that the cell needs and the answer to a recall go at once. Any other report goes with a regular call.
+    ///
+    /// On a large cluster, most cells have only a few opportunities and win none. Their requests are a precaution.
+    pub fn report_ms(&self, at: Moment, backlog: Backlog, flight_ms: u64, call_ms: u64) -> u64 {
+        let due_ms = self.due_ms(at, backlog);
+        let needs_tokens = backlog.misses_tokens || self.takes > 0 || backlog.opportunities >= FIRST_STEP_THRESHOLD;
+        let has_tokens = self.supply.is_some_and(|supply| supply.tokens > 0);
+        let asks = needs_tokens && !has_tokens && backlog.may_request;
+        if asks || flight_ms < SHORT_FLIGHT_MS || backlog.is_recalled || self.needs_more(at) {
+            return due_ms;
+        }
+        // The report comes early rather than late, so that a cell which issues tokens reports in every call.
+        let later_calls = self.regular_ms(backlog).saturating_sub(call_ms) / CALL_EVERY_MS;
+        let with_call_ms = (call_ms + later_calls * CALL_EVERY_MS).min(due_ms.max(call_ms));
+        let renewal_ms = self.supply.filter(|_| needs_tokens).and_then(|supply| self.renewal_ms(supply, at));
+        renewal_ms.map_or(with_call_ms, |renewal_ms| renewal_ms.min(with_call_ms))
+    }
+
+    /// Whether new takes are using up the allowance. Without new takes, a grant that was just refused is not requested
+    /// again.
+    fn needs_more(&self, at: Moment) -> bool {
+        self.supply.is_some() && self.takes > 0 && self.is_used_up_soon(at.monotonic_ms)
+    }
+
+    fn is_quiet(&self, backlog: Backlog) -> bool {
+        self.takes == 0 && backlog.opportunities < backlog.quiet.opportunities
+    }
+
+    /// When the cell's traffic alone makes a step due.
+    fn regular_ms(&self, backlog: Backlog) -> u64 {
+        let Self { site, cadence, takes, supply } = *self;
         // A follower that issues tokens reports often, so that it soon learns when the actor has failed.
         let is_busy = supply.is_none()
             || takes > 0 && !site.is_leader
             || backlog.opportunities >= step_threshold(cadence.learned);
         let interval_ms = if is_busy { cadence.interval_ms.min(BUSY_INTERVAL_MAX_MS) } else { cadence.interval_ms };
-        let is_quiet = takes == 0 && backlog.opportunities < backlog.quiet.opportunities;
-        let regular_ms = cadence.last_step_ms + interval_ms.max(if is_quiet { backlog.quiet.interval_ms } else { 0 });
-        match supply {
-            Some(supply) => {
-                let expires_ms = at.monotonic_ms + supply.issue_until_ms.saturating_sub(at.now_ms);
-                let renews_ms = expires_ms.saturating_sub(site.lookahead_ms());
-                // One step requests the next allowance in time. If that fails, the next step comes after the expiry.
-                regular_ms.min(if cadence.last_step_ms < renews_ms { renews_ms } else { expires_ms + 1 })
-            }
-            None if backlog.may_request && !is_quiet => {
-                regular_ms.min(cadence.last_step_ms + TICKS_BETWEEN_REQUESTS * site.tick_ms)
-            }
-            None => regular_ms,
-        }
+        let quiet_ms = if self.is_quiet(backlog) { backlog.quiet.interval_ms } else { 0 };
+        cadence.last_step_ms + interval_ms.max(quiet_ms)
+    }
+
+    /// When the next allowance must be requested, unless a step has done that already.
+    fn renewal_ms(&self, supply: Supply, at: Moment) -> Option<u64> {
+        let expires_ms = at.monotonic_ms + supply.issue_until_ms.checked_sub(at.now_ms)?;
+        let renewal_ms = expires_ms.saturating_sub(self.site.lookahead_ms());
+        (self.cadence.last_step_ms < renewal_ms).then_some(renewal_ms)
     }
 }
 
@@ -299,6 +352,37 @@ mod tests {
     }
 
     #[test]
+    fn a_report_waits_for_the_regular_call_unless_it_asks_for_something() {
+        // The previous report went with the call at 10,000, the interval is 30 s, and it is 10,300 now.
+        let cadence = Cadence { last_step_ms: 10_030, interval_ms: 30_000, learned: 0 };
+        let at = Moment { now_ms: 10_300, monotonic_ms: 10_300 };
+        let supply = |tokens, issue_until_ms| Some(Supply { tokens, issue_until_ms });
+        let calm = Backlog::default();
+        let seen = Backlog { opportunities: 1, ..calm };
+        let shrinks = Backlog { is_urgent: true, ..calm };
+        let may_request = Backlog { may_request: true, ..calm };
+        for (case, takes, supply, backlog, report_ms) in [
+            ("little traffic", 0, supply(100, 99_000), seen, 40_000),
+            ("it issues tokens", 1, supply(100, 99_000), seen, 11_000),
+            ("it was refused", 0, None, seen, 11_000),
+            ("only previews", 0, None, may_request, 11_000),
+            ("tokens to return", 0, supply(100, 99_000), shrinks, 11_000),
+            ("expired", 0, supply(100, 10_200), calm, 11_000),
+            ("a renewal as a precaution", 0, supply(100, 13_500), seen, 11_000),
+            ("a renewal of tokens in use", 1, supply(100, 13_500), seen, 10_500),
+            ("nearly used up", 1, supply(3, 99_000), seen, 10_300),
+            ("a request as a precaution", 0, None, Backlog { opportunities: 15, ..may_request }, 11_000),
+            ("a request of a busy cell", 0, None, Backlog { opportunities: 16, ..may_request }, 10_230),
+            ("a winner had no token", 0, None, Backlog { misses_tokens: true, ..may_request }, 10_230),
+            ("a recall", 0, None, Backlog { is_recalled: true, ..shrinks }, 10_300),
+        ] {
+            let outlook = Outlook { site: FOLLOWER, cadence, takes, supply };
+            assert_eq!(outlook.report_ms(at, backlog, DAY_MS, 11_000), report_ms, "{case}");
+            assert_eq!(outlook.report_ms(at, backlog, 180_000, 11_000), outlook.due_ms(at, backlog), "{case}, briefly");
+        }
+    }
+
+    #[test]
     fn followers_are_quiet_for_longer_in_a_long_flight_a_large_cluster_and_a_steady_campaign() {
         for (flight_ms, nodes, steady_ms, expected_ms) in [
             (30 * DAY_MS, 3, DAY_MS, 50_000),
@@ -330,6 +414,9 @@ mod tests {
             let due_ms = outlook.due_ms(at, Backlog { opportunities, ..Backlog::default() });
             prop_assert!(due_ms <= at.monotonic_ms.max(1_000 + interval_ms));
             prop_assert!(due_ms <= at.monotonic_ms + life_left_ms + 1);
+            let call_ms = at.monotonic_ms.next_multiple_of(CALL_EVERY_MS);
+            let report_ms = outlook.report_ms(at, Backlog { opportunities, ..Backlog::default() }, DAY_MS, call_ms);
+            prop_assert!(report_ms <= due_ms.max(call_ms));
         }
     }
 }

@@ -237,7 +237,8 @@ impl Enforcer {
         Some(self.current_basis()) != self.basis && Restricted::of(&directory, &self.accounts) != self.restricted
     }
 
-    /// Notes the campaigns with tracks whose rights have changed. Returns false if some of the changes are not known.
+    /// Notes the campaigns with tracks whose rights have changed. It reads a shard on another node only if its stamp has
+    /// moved. Returns false if some of the changes are not known.
     async fn note_changed_rights(&mut self) -> bool {
         let register = self.register.clone();
         let deadline = Instant::now() + WAIT_MAX;
@@ -252,7 +253,11 @@ impl Enforcer {
             }
             register.read_register(query, deadline).await.ok()
         };
-        let shards = Vec::from_iter(self.roles.keys().copied());
+        let is_current = |shard: &ShardId| {
+            let heard = topology.stamps(*shard).filter(|_| !topology.host.has_replica(*shard));
+            heard.is_some_and(|heard| stamps.get(shard) == Some(&heard.rights))
+        };
+        let shards = Vec::from_iter(self.roles.keys().copied().filter(|shard| !is_current(shard)));
         let parts = join_all(shards.iter().copied().map(ask).collect::<Vec<_>>()).await;
         let mut is_complete = true;
         let mut changed = BTreeSet::new();

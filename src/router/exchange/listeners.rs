@@ -24,6 +24,8 @@ const TOKENS_MAX: usize = 16_384;
 /// Tokens that a leader keeps for others. A node that missed more, because it was cut off, counts them by their
 /// outcomes.
 const KEPT_MAX: usize = 65_536;
+/// After a call with such tokens, a node expects more of them from the same leader for this long.
+const EXPECTED_FOR_MS: u64 = 10_000;
 /// The low bits of a position count tokens. The high bits hold the boot id, so positions grow across restarts.
 const POSITIONS_BITS: u32 = 40;
 
@@ -32,6 +34,8 @@ pub(super) struct Listeners {
     kept: Mutex<Kept>,
     /// The latest position that this node has received from each leader.
     known: Mutex<BTreeMap<NodeId, u64>>,
+    /// The monotonic time of the latest call to each leader that has sent or brought tokens.
+    shared_ms: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// The latest tokens, each with the node that issued it.
@@ -45,7 +49,17 @@ impl Listeners {
     /// For this start of the node.
     pub(super) fn new(boot_id: u64) -> Self {
         let kept = Kept { tokens: VecDeque::new(), first: boot_id << POSITIONS_BITS };
-        Self { kept: Mutex::new(kept), known: Mutex::default() }
+        Self { kept: Mutex::new(kept), known: Mutex::default(), shared_ms: Mutex::default() }
+    }
+
+    /// Records that a call to this leader has sent or brought tokens.
+    pub(super) fn note_shared(&self, leader: NodeId, monotonic_ms: u64) {
+        self.shared_ms.lock().insert(leader, monotonic_ms);
+    }
+
+    /// Whether this node should call a leader often, because nodes have lately issued tokens that it must count.
+    pub(super) fn expects_more(&self, leader: NodeId, monotonic_ms: u64) -> bool {
+        self.shared_ms.lock().get(&leader).is_some_and(|shared_ms| monotonic_ms < shared_ms + EXPECTED_FOR_MS)
     }
 
     /// Keeps the tokens that a node has issued, for all other nodes.

@@ -3,9 +3,9 @@
 //! A cell on a follower reports its traffic to the leader. The leader queues the report for the campaign's actor, and
 //! answers with the current weights and with any allowance that was granted to that cell.
 //!
-//! At each tick a node makes at most one call to each other node, with the reports of all cells that are due. A node
-//! that has traffic but nothing to report calls at every second tick, so that it learns of failed actors. An idle node
-//! calls once a second, because its cells may issue tokens only while the leader answers.
+//! A node calls each leader once a second, because its cells may issue tokens only while the leader answers. That
+//! *regular call* has the reports that ask for nothing. Its answer also has the leader's clock, and the heartbeats of the
+//! catalog's watches. A report that asks for an allowance causes a further call at the next tick.
 //!
 //! Some reports are [`Carried`] by the router's calls for tokens instead.
 
@@ -24,18 +24,18 @@ use std::{
 };
 
 use andante_actor::{
-    cell::{Cell, HolderState, LocalShard},
+    cell::{Cell, HolderState},
     shard::Role,
 };
 use andante_base::feature;
 use andante_campaign::{
-    controller::sharing::TrafficUpdate,
+    controller::{schedule::CALL_EVERY_MS, sharing::TrafficUpdate},
     proto::{Holder, Shrink},
 };
 use andante_cluster::{NodeId, ShardId};
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
+use tokio::time::{Duration, Instant, MissedTickBehavior, interval_at};
 
 use self::listeners::Listeners;
 pub(crate) use self::{
@@ -51,9 +51,7 @@ const CELLS_MAX: usize = 4_096;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// A stopping node begins no further call after this time. Closings return the money that it could not.
 const GIVE_BACK_FOR: Duration = Duration::from_secs(3);
-/// The time between two calls of an idle node.
-const IDLE_EVERY_MS: u64 = 1_000;
-/// The ticks between two calls of a node that has traffic but nothing to report.
+/// While nodes issue tokens that other replicas must count for frequency caps, those replicas call at this interval.
 const TICKS_BETWEEN_CALLS: u64 = 2;
 
 /// One node's part in the exchange, both as a follower and as a leader.
@@ -65,6 +63,24 @@ pub struct Exchange {
     /// The node is stopping, and accepts no new allowance.
     stopping: AtomicBool,
     listeners: Listeners,
+}
+
+/// What a call to one node is about.
+#[derive(Clone, Default)]
+struct Subjects {
+    /// The shards that the node leads.
+    led: Vec<ShardId>,
+    /// The shards that this node watches there.
+    watched: Vec<u32>,
+}
+
+/// The timing of the calls to one node, in monotonic milliseconds.
+struct Timing {
+    called_ms: u64,
+    /// The next regular call. Further calls do not move it, because the timers of cells are set to it.
+    regular_ms: u64,
+    /// A call is waiting for its answer.
+    is_busy: bool,
 }
 
 /// A report that waits for the leader's answer.
@@ -83,30 +99,29 @@ impl Exchange {
 
     /// Calls the leaders at each tick, until the task is aborted.
     pub async fn run(self: Arc<Self>) {
-        let mut ticks = interval(Duration::from_millis(self.tick_ms));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The ticks of all nodes begin together.
+        let first = Instant::now() + Duration::from_millis(self.tick_ms - self.topology.clock.now_ms() % self.tick_ms);
+        let mut ticks = interval_at(first, Duration::from_millis(self.tick_ms));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut calls = FuturesUnordered::new();
-        let mut called_ms: BTreeMap<NodeId, u64> = BTreeMap::new();
-        let mut busy: BTreeSet<NodeId> = BTreeSet::new();
+        let mut timings: BTreeMap<NodeId, Timing> = BTreeMap::new();
         loop {
             tokio::select! {
                 biased;
-                Some(node) = calls.next() => { busy.remove(&node); }
+                Some(node) = calls.next() => {
+                    timings.entry(node).and_modify(|timing| timing.is_busy = false);
+                }
                 _ = ticks.tick() => {
                     if !self.begin_tick() {
                         continue;
                     }
                     let now_ms = self.topology.clock.monotonic_ms();
-                    for (node, shards) in self.leaders() {
-                        if busy.contains(&node) {
-                            continue;
-                        }
-                        let reports = self.reports(&shards);
-                        let is_due = called_ms.get(&node).is_none_or(|at_ms| now_ms >= at_ms + self.pause_ms(&shards));
-                        if is_due || !reports.is_empty() || self.any(&shards, LocalShard::has_issued) {
-                            called_ms.insert(node, now_ms);
-                            busy.insert(node);
-                            calls.push(self.call(node, shards, reports));
+                    let peers = self.peers();
+                    timings.retain(|node, timing| timing.is_busy || peers.contains_key(node));
+                    for (node, subjects) in peers {
+                        let new = Timing { called_ms: 0, regular_ms: now_ms, is_busy: false };
+                        if let Some(reports) = self.due_call(node, &subjects, timings.entry(node).or_insert(new), now_ms) {
+                            calls.push(self.call(node, subjects, reports));
                         }
                     }
                 }
@@ -114,16 +129,38 @@ impl Exchange {
         }
     }
 
+    /// The reports of the call to this node that is due now. It is `None` if no call is due.
+    fn due_call(&self, node: NodeId, subjects: &Subjects, timing: &mut Timing, now_ms: u64) -> Option<Vec<Sent>> {
+        if timing.is_busy {
+            return None;
+        }
+        let reports = self.reports(&subjects.led, timing.regular_ms);
+        let is_regular = now_ms >= timing.regular_ms;
+        let has_issued = subjects.led.iter().any(|shard| self.topology.local(*shard).has_issued());
+        let expects_issued = now_ms >= timing.called_ms + TICKS_BETWEEN_CALLS * self.tick_ms
+            && self.listeners.expects_more(node, now_ms);
+        if !is_regular && reports.is_empty() && !has_issued && !expects_issued {
+            return None;
+        }
+        // If some reports did not fit, the next call is a regular one too.
+        if is_regular && reports.len() < CELLS_MAX {
+            timing.regular_ms = now_ms + until_regular_ms(node, self.topology.clock.now_ms(), self.tick_ms);
+        }
+        timing.called_ms = now_ms;
+        timing.is_busy = true;
+        Some(reports)
+    }
+
     /// Returns all tokens that this node holds as a follower, because the node is stopping.
     pub async fn give_back(&self) {
         self.stopping.store(true, Ordering::Release);
         self.wake_expired(u64::MAX);
         let deadline = Instant::now() + GIVE_BACK_FOR;
-        let calls = self.leaders().into_iter().map(|(node, shards)| async move {
+        let calls = self.peers().into_iter().map(|(node, subjects)| async move {
             loop {
-                let reports = self.reports(&shards);
+                let reports = self.reports(&subjects.led, 0);
                 let is_last = reports.len() < CELLS_MAX;
-                self.call(node, shards.clone(), reports).await;
+                self.call(node, subjects.clone(), reports).await;
                 if is_last || Instant::now() >= deadline {
                     return;
                 }
@@ -150,7 +187,16 @@ impl Exchange {
         let cells = request.cells.into_iter().map(|report| answer::answer(&self.topology, node, report)).collect();
         let (handed_out, position) =
             self.share_listeners(request.node_id, request.handed_out, request.position, &request.uncounted_shards);
-        v1::ExchangeResponse { leads, cells, quarantined, handed_out, position }
+        v1::ExchangeResponse {
+            leads,
+            cells,
+            quarantined,
+            handed_out,
+            position,
+            heartbeats: self.topology.heartbeats(request.node_id, &request.watched_shards),
+            wall_ms: self.topology.clock.wall_ms(),
+            verified_ms: self.topology.clock.verified_ms().unwrap_or(0),
+        }
     }
 
     /// Does the local work of a tick. Returns whether the node should call the leaders.
@@ -190,28 +236,22 @@ impl Exchange {
         }
     }
 
-    fn any(&self, shards: &[ShardId], test: impl Fn(&LocalShard) -> bool) -> bool {
-        shards.iter().any(|shard| test(self.topology.local(*shard)))
-    }
-
-    /// The time between two calls to the leader of these shards if there is nothing to report.
-    fn pause_ms(&self, shards: &[ShardId]) -> u64 {
-        if self.any(shards, LocalShard::has_traffic) { TICKS_BETWEEN_CALLS * self.tick_ms } else { IDLE_EVERY_MS }
-    }
-
-    /// The other nodes that lead shards, each with its shards.
-    fn leaders(&self) -> BTreeMap<NodeId, Vec<ShardId>> {
-        let mut leaders: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
+    /// The other nodes that lead shards, or at which this node watches some.
+    fn peers(&self) -> BTreeMap<NodeId, Subjects> {
+        let mut peers: BTreeMap<NodeId, Subjects> = BTreeMap::new();
         for shard in self.topology.shards.iter().filter(|shard| !shard.local.hosts_actors()) {
             if let Some(leader) = self.topology.remote_leader(shard.id) {
-                leaders.entry(leader).or_default().push(shard.id);
+                peers.entry(leader).or_default().led.push(shard.id);
+            }
+            if let Some(node) = self.topology.watching.node(shard.id) {
+                peers.entry(node).or_default().watched.push(shard.id.0);
             }
         }
-        leaders
+        peers
     }
 
-    /// The reports of the cells of these shards that are due now.
-    fn reports(&self, shards: &[ShardId]) -> Vec<Sent> {
+    /// The reports of the cells of these shards that are due now, if the next regular call is at this monotonic time.
+    fn reports(&self, shards: &[ShardId], regular_ms: u64) -> Vec<Sent> {
         let node = this_node(&self.topology);
         let at = self.topology.clock.moment();
         let mut reports = Vec::new();
@@ -219,7 +259,7 @@ impl Exchange {
             for (campaign, reason) in shard.local.take_woken(at.monotonic_ms) {
                 let Some(cell) = self.topology.catalog.cell(shard.id, campaign) else { continue };
                 let stopping = self.stopping.load(Ordering::Acquire);
-                if !cell.schedule().poll(reason, at) && !stopping {
+                if !cell.schedule().poll_report(reason, at, regular_ms) && !stopping {
                     continue;
                 }
                 if reports.len() >= CELLS_MAX {
@@ -239,8 +279,9 @@ impl Exchange {
         reports
     }
 
-    /// Calls the `leader` of these shards and applies its answer. Returns `leader`.
-    async fn call(&self, leader: NodeId, shards: Vec<ShardId>, sent: Vec<Sent>) -> NodeId {
+    /// Calls a node and applies its answer. Returns that node.
+    async fn call(&self, leader: NodeId, subjects: Subjects, sent: Vec<Sent>) -> NodeId {
+        let Subjects { led: shards, watched: watched_shards } = subjects;
         let Holder { node_id, boot_id, .. } = this_node(&self.topology);
         let issued = self.take_issued(&shards);
         let position = self.listeners.known(leader);
@@ -251,8 +292,16 @@ impl Exchange {
         let handed_out = issued.clone();
         let uncounted_shards = uncounted.clone();
         let is_cap_memory_full = self.topology.cap_memory().is_full();
-        let request =
-            v1::ExchangeRequest { node_id, boot_id, cells, handed_out, position, uncounted_shards, is_cap_memory_full };
+        let request = v1::ExchangeRequest {
+            node_id,
+            boot_id,
+            cells,
+            handed_out,
+            position,
+            uncounted_shards,
+            is_cap_memory_full,
+            watched_shards,
+        };
         self.topology.metrics.reports_sent.inc_by(sent.len() as u64);
         let called_ms = self.topology.clock.monotonic_ms();
         let Ok(answer) = self.topology.links.exchange(leader, request, Instant::now() + TIMEOUT).await else {
@@ -261,6 +310,13 @@ impl Exchange {
             self.put_back_issued(issued);
             return leader;
         };
+        if answer.wall_ms != 0 {
+            self.topology.note_clock(leader, answer.wall_ms, answer.verified_ms, called_ms);
+        }
+        answer.heartbeats.into_iter().for_each(|heartbeat| self.topology.watching.deliver(leader, heartbeat));
+        if !issued.is_empty() || !answer.handed_out.is_empty() {
+            self.listeners.note_shared(leader, called_ms);
+        }
         // The cells must count other nodes' tokens before the answer lets them issue for longer.
         // If a replica has arrived during the call, the next call reads the same positions again, with its tokens.
         let read_until = if self.uncounted(&shards) == uncounted { answer.position } else { position };
@@ -297,8 +353,33 @@ impl Exchange {
     }
 }
 
+/// The time from a regular call to this node until the next one is due.
+///
+/// All nodes call a leader at the same moment of each second, so that their requests for allowances share a log entry. The
+/// moments of the leaders differ, which spreads a node's reports over the second.
+fn until_regular_ms(leader: NodeId, now_ms: u64, tick_ms: u64) -> u64 {
+    let moment_ms = leader % (CALL_EVERY_MS / tick_ms) * tick_ms;
+    // A tick that comes a little early still counts.
+    let since_ms = (now_ms + CALL_EVERY_MS + tick_ms / 2 - moment_ms) % CALL_EVERY_MS;
+    CALL_EVERY_MS - since_ms
+}
+
 /// This node as a holder, without a cell's epoch.
 fn this_node(topology: &Topology) -> Holder {
     let identity = topology.host.identity();
     Holder { node_id: identity.node_id, boot_id: identity.boot_id, cell_epoch: 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_callers_of_a_leader_meet_at_its_moment_and_then_call_once_a_second() {
+        for now_ms in [7_000, 7_249, 7_250, 7_299, 7_300, 7_301, 7_999] {
+            let due_ms = now_ms + until_regular_ms(13, now_ms, 100);
+            assert_eq!(due_ms, if now_ms < 7_250 { 7_250 } else { 8_250 }, "{now_ms}");
+        }
+        assert_eq!([10, 30, 700, 1_000].map(|tick_ms| until_regular_ms(0, 5_000, tick_ms)), [995, 985, 650, 500]);
+    }
 }

@@ -225,11 +225,11 @@ impl Links {
     pub async fn watch(
         &self,
         node: NodeId,
-        shard: u32,
+        request: v1::WatchCatalogRequest,
         deadline: Instant,
     ) -> Result<Streaming<v1::WatchCatalogResponse>, CallError> {
         self.call(node, PeerCall::Watch, deadline, async move |_, mut client, _| {
-            client.watch_catalog(traced(v1::WatchCatalogRequest { shard })).await
+            client.watch_catalog(traced(request)).await
         })
         .await
     }
@@ -451,7 +451,10 @@ mod tests {
         assert_eq!(links.vitals(2, soon()).await.map(|vitals| vitals.wall_ms), Ok(7));
         assert_eq!(links.take(2, v1::TakeRequest::default(), soon()).await, Err(CallError::Overloaded));
         assert_eq!(links.read(2, v1::ReadCampaignsRequest::default(), soon()).await, Err(CallError::Refused));
-        assert!(matches!(links.watch(2, 0, soon()).await, Err(CallError::Unreachable)));
+        assert!(matches!(
+            links.watch(2, v1::WatchCatalogRequest::default(), soon()).await,
+            Err(CallError::Unreachable)
+        ));
         assert_eq!(links.vitals(3, soon()).await, Err(CallError::Unreachable), "an unknown node");
         let at_once = Instant::now() + Duration::from_millis(5);
         assert_eq!(links.score(2, v1::ScoreRequest::default(), at_once).await, Err(CallError::Deadline));

@@ -98,7 +98,7 @@ pub struct Catalog {
 #[derive(Default)]
 struct PerShard {
     list: Mutex<List>,
-    /// The command being applied changed campaigns; watchers get the changes when it is done.
+    /// The command being applied changed campaigns or stamps; watchers get the changes when it is done.
     changed: AtomicBool,
     /// The list is current up to this index of the shard's log.
     index: AtomicU64,
@@ -118,6 +118,8 @@ struct List {
     campaigns: HashMap<u64, Listed, KeyState>,
     watchers: Vec<mpsc::Sender<WatchCatalogResponse>>,
     change: WatchCatalogResponse,
+    /// It grows with each change of the local replica's campaigns or stamps.
+    version: u64,
 }
 
 impl List {
@@ -219,6 +221,7 @@ impl Catalog {
     pub(crate) fn set_gone(&self, shard: ShardId) {
         let per_shard = &self.shards[shard.0 as usize];
         per_shard.local_in_sync.store(false, Ordering::Release);
+        per_shard.list.lock().watchers.clear();
         per_shard.gone.notify_one();
     }
 
@@ -247,9 +250,10 @@ impl Catalog {
         let mut list = per_shard.list.lock();
         // The list is at least as new as this index.
         let index = per_shard.index.load(Ordering::Acquire);
+        let version = list.version;
         let local = list.campaigns.values().filter(|listed| listed.is_local);
         let mut local = local.cloned().collect::<Vec<_>>().into_iter();
-        let empty = move || WatchCatalogResponse { index, snapshot: true, ..Default::default() };
+        let empty = move || WatchCatalogResponse { index, version, snapshot: true, ..Default::default() };
         let parts = std::iter::from_fn(move || {
             let part = local.by_ref().take(PART_CAMPAIGNS);
             let listed: Vec<_> = part.map(|listed| listing::listed(&listed.entry.cell, &listed.settings)).collect();
@@ -259,6 +263,11 @@ impl Catalog {
         let (changes, waiting) = mpsc::channel(queue_capacity(CHANGES_WAITING));
         list.watchers.push(changes);
         Watched { snapshot, changes: waiting }
+    }
+
+    /// The version of the latest change that the watchers of a local replica were sent.
+    pub(crate) fn version(&self, shard: ShardId) -> u64 {
+        self.shards[shard.0 as usize].list.lock().version
     }
 
     /// The settings of a shard's campaigns, in no particular order.
@@ -447,8 +456,8 @@ impl CellObserver for Catalog {
             let listed = listing::listed(cell, &cell.view().settings);
             list.change.removed.retain(|key| *key != cell.key);
             list.change.listed.push(listed);
-            per_shard.changed.store(true, Ordering::Release);
         }
+        per_shard.changed.store(true, Ordering::Release);
     }
 
     fn removed(&self, cell: &Arc<Cell>) {
@@ -462,8 +471,12 @@ impl CellObserver for Catalog {
         if !list.watchers.is_empty() {
             list.change.listed.retain(|listed| listed.key != cell.key);
             list.change.removed.push(cell.key);
-            per_shard.changed.store(true, Ordering::Release);
         }
+        per_shard.changed.store(true, Ordering::Release);
+    }
+
+    fn stamped(&self, shard: ShardId) {
+        self.shards[shard.0 as usize].changed.store(true, Ordering::Release);
     }
 
     fn applied(&self, shard: ShardId, index: u64) {
@@ -473,8 +486,9 @@ impl CellObserver for Catalog {
             return;
         }
         let mut list = per_shard.list.lock();
-        let change = std::mem::take(&mut list.change);
-        list.watchers.retain(|watcher| watcher.try_send(WatchCatalogResponse { index, ..change.clone() }).is_ok());
+        list.version += 1;
+        let change = WatchCatalogResponse { index, version: list.version, ..std::mem::take(&mut list.change) };
+        list.watchers.retain(|watcher| watcher.try_send(change.clone()).is_ok());
     }
 
     /// Its campaigns stay listed, as remote ones, until the snapshot of another replica replaces them.
@@ -488,6 +502,7 @@ impl CellObserver for Catalog {
         let per_shard = &self.shards[shard.0 as usize];
         let mut list = per_shard.list.lock();
         list.watchers.clear();
+        list.version += 1;
         list.change = WatchCatalogResponse::default();
         per_shard.changed.store(false, Ordering::Release);
     }

@@ -5,32 +5,30 @@
 //! or when the connection breaks, it starts again with a snapshot. It refuses a snapshot that is older than its catalog,
 //! because that would undo edits and pauses while the cells may still issue tokens.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use andante_base::clock::Witness;
 use andante_cluster::{NodeId, ShardId, env::Backoff};
-use futures::future::join_all;
 use tokio::{
     task::JoinHandle,
-    time::{Duration, Instant, sleep, timeout},
+    time::{Duration, Instant, sleep, sleep_until, timeout},
 };
 
-use super::{Topology, watch::WATCH_HEARTBEAT};
-use crate::peer::v1::{ListedCampaign, WatchCatalogResponse};
+use super::{
+    Topology,
+    clocks::follow_clocks,
+    watch::{CALL_LASTS, WATCH_HEARTBEAT},
+};
+use crate::peer::v1::{ListedCampaign, WatchCatalogRequest, WatchCatalogResponse, WatchHeartbeat};
 
 /// Timeout of the first sync's ReadIndex, and of a watch's first message.
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Clocks are read this often: a few times before a reading expires.
-const CLOCKS_EVERY: Duration = Duration::from_secs(2);
-/// A new node reads them this often, because its bookings wait for the verified time.
-const FIRST_CLOCKS_EVERY: Duration = Duration::from_millis(200);
 /// Between two ReadIndex calls of a replica that is not in sync yet.
 const SYNC_RETRY: Duration = Duration::from_millis(20);
 /// Between two tries to follow a replica.
 const RETRY: Backoff = Backoff::new(SYNC_RETRY, Duration::from_secs(1));
 /// A local replica has this long to get in sync before a remote one is followed: after a start it is nearly in sync.
 const LOCAL_FIRST: Duration = Duration::from_secs(2);
-/// A watch without messages for this long is broken.
+/// A watch without messages or heartbeats for this long is broken.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Without a replica to follow for this long, the catalog marks the shard as stale.
 const STALE_AFTER: Duration = Duration::from_secs(10);
@@ -53,36 +51,6 @@ pub fn start(
     }
     running.push(tasks.vital("clocks", follow_clocks(topology.clone())));
     running
-}
-
-/// Reads the clocks of the other nodes that can hold shards, for this one to compare with. Also drops what is kept for
-/// nodes that have left.
-async fn follow_clocks(topology: Arc<Topology>) {
-    loop {
-        let directory = topology.host.directory().borrow().clone();
-        topology.links.forget(|node| directory.has_forgotten(node));
-        let others: BTreeSet<_> = directory.nodes.keys().copied().filter(|node| *node != topology.me).collect();
-        topology.clock.set_others(&others);
-        let unverified_ms = topology.clock.unverified_ms();
-        let witnesses = join_all(others.into_iter().map(|node| read_clock(&topology, node))).await;
-        topology.clock.learn_verified(&witnesses);
-        if topology.clock.unverified_ms() < unverified_ms {
-            // Campaigns may be due for purging now.
-            topology.shards.iter().for_each(|shard| shard.mark_due_dirty());
-        }
-        sleep(if topology.clock.verified_ms().is_some() { CLOCKS_EVERY } else { FIRST_CLOCKS_EVERY }).await;
-    }
-}
-
-async fn read_clock(topology: &Topology, node: NodeId) -> Witness {
-    let sent_ms = topology.clock.monotonic_ms();
-    let Ok(vitals) = topology.links.vitals(node, Instant::now() + CLOCKS_EVERY).await else { return Witness::Silent };
-    topology.clock.record_reading(node, vitals.wall_ms, sent_ms);
-    match vitals.verified_ms {
-        None => Witness::OlderProgram,
-        Some(0) => Witness::New,
-        Some(verified_ms) => Witness::Verified(verified_ms),
-    }
 }
 
 async fn follow_leader(topology: Arc<Topology>, shard: ShardId) {
@@ -179,27 +147,50 @@ fn replica_to_follow(topology: &Topology, shard: ShardId, attempt: usize) -> Opt
 /// Follows one replica until the watch ends. Returns whether the catalog got in sync.
 async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bool {
     let mut follower = Follower::after(topology.catalog.index(shard));
-    let Ok(mut stream) = topology.links.watch(node, shard.0, Instant::now() + TRY_TIMEOUT).await else { return false };
+    let request = WatchCatalogRequest { shard: shard.0, node_id: topology.me };
+    let Ok(mut stream) = topology.links.watch(node, request, Instant::now() + TRY_TIMEOUT).await else { return false };
     let Some(local) = topology.shards.get(shard).map(|here| here.local.clone()) else { return false };
+    let mut open = topology.watching.open(shard, node);
     let catalog = &topology.catalog;
     let mut in_sync = false;
-    const { assert!(SILENCE_MAX.as_millis() > 2 * WATCH_HEARTBEAT.as_millis()) };
-    while let Ok(Ok(Some(message))) = timeout(SILENCE_MAX, stream.message()).await {
-        let index = message.index;
-        let last_index = message.last_index;
-        match follower.receive(message) {
-            Received::Part => continue,
-            Received::Snapshot(campaigns) => {
-                topology.metrics.catalog_snapshots.inc();
-                catalog.replace_remote(&local, campaigns).await;
-                catalog.set_in_sync(shard);
-                topology.shard_synced();
-                in_sync = true;
+    const { assert!(SILENCE_MAX.as_millis() > CALL_LASTS.as_millis() + 2 * WATCH_HEARTBEAT.as_millis()) };
+    let mut silent_at = Instant::now() + SILENCE_MAX;
+    loop {
+        let (index, last_index) = tokio::select! {
+            biased;
+            message = stream.message() => {
+                let Ok(Some(message)) = message else { break };
+                let WatchCatalogResponse { index, last_index, stamps, .. } = message;
+                match follower.receive(message) {
+                    Received::Part => {
+                        silent_at = Instant::now() + SILENCE_MAX;
+                        continue;
+                    }
+                    Received::Snapshot(campaigns) => {
+                        topology.metrics.catalog_snapshots.inc();
+                        catalog.replace_remote(&local, campaigns).await;
+                        catalog.set_in_sync(shard);
+                        topology.shard_synced();
+                        in_sync = true;
+                    }
+                    Received::Change(change) => catalog.change_remote(&local, change),
+                    Received::Gap | Received::Outdated => break,
+                }
+                topology.metrics.catalog_messages.inc();
+                open.set_stamps(stamps);
+                (index, last_index)
             }
-            Received::Change(change) => catalog.change_remote(&local, change),
-            Received::Gap | Received::Outdated => break,
-        }
-        catalog.set_index(shard, index, last_index);
+            Ok(()) = open.heartbeats.changed() => {
+                let heartbeat = *open.heartbeats.borrow_and_update();
+                if !follower.has_all_of(&heartbeat) {
+                    continue;
+                }
+                (heartbeat.index, heartbeat.index.saturating_add(heartbeat.unapplied))
+            }
+            () = sleep_until(silent_at) => break,
+        };
+        silent_at = Instant::now() + SILENCE_MAX;
+        catalog.set_index(shard, follower.reach(index), last_index);
         if catalog.needs_snapshot(shard) {
             break;
         }
@@ -212,8 +203,10 @@ async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bo
 struct Follower {
     snapshot: Vec<ListedCampaign>,
     complete: bool,
+    /// The index and the version of the latest message.
     index: u64,
-    /// The catalog had reached this index before the watch began.
+    version: u64,
+    /// The catalog has reached this index, through this watch or before it.
     known_index: u64,
 }
 
@@ -237,7 +230,19 @@ impl Follower {
         Self { known_index, ..Self::default() }
     }
 
+    /// Whether all changes up to a heartbeat's index have arrived. A heartbeat can overtake the stream.
+    fn has_all_of(&self, heartbeat: &WatchHeartbeat) -> bool {
+        self.complete && heartbeat.version == self.version
+    }
+
+    /// Records that the catalog is current up to an index, and returns the highest such index.
+    fn reach(&mut self, index: u64) -> u64 {
+        self.known_index = self.known_index.max(index);
+        self.known_index
+    }
+
     fn receive(&mut self, message: WatchCatalogResponse) -> Received {
+        self.version = message.version;
         if message.snapshot && !self.complete {
             if self.snapshot.len() + message.listed.len() > CAMPAIGNS_MAX {
                 return Received::Gap;
@@ -290,6 +295,19 @@ mod tests {
             assert_eq!(follower.receive(part(5, &[1], false)), Received::Part);
             assert_eq!(follower.receive(part(index, &[], true)) == Received::Outdated, is_refused, "index {index}");
         }
+    }
+
+    #[test]
+    fn a_heartbeat_counts_only_after_the_changes_that_it_has_overtaken() {
+        let heartbeat = |version| WatchHeartbeat { version, index: 20, ..Default::default() };
+        let mut follower = Follower::default();
+        follower.receive(WatchCatalogResponse { version: 3, ..part(5, &[1], false) });
+        assert!(!follower.has_all_of(&heartbeat(3)), "the snapshot is not complete");
+        follower.receive(WatchCatalogResponse { version: 3, ..part(5, &[], true) });
+        assert!(follower.has_all_of(&heartbeat(3)) && !follower.has_all_of(&heartbeat(4)));
+        follower.receive(WatchCatalogResponse { version: 4, ..change(5, 9) });
+        assert!(follower.has_all_of(&heartbeat(4)));
+        assert_eq!([20, 9].map(|index| follower.reach(index)), [20, 20]);
     }
 
     #[test]

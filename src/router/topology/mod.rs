@@ -5,14 +5,17 @@
 //! - `shards` is the table of shards and their leaders.
 //! - `catalog` is the index from tracks to cells.
 //! - `follow` keeps both up to date. For a shard without a local replica it reads another node's `watch`, which sends
-//!   campaigns in the form of `listing`.
+//!   campaigns in the form of `listing`. The open watches are in `watching`.
+//! - `clocks` reads the clocks of the other nodes.
 
 mod catalog;
+mod clocks;
 mod follow;
 pub(crate) mod listing;
 mod shards;
 mod track_filter;
 mod watch;
+mod watching;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,7 +36,11 @@ pub use self::{
     catalog::{Catalog, Entry},
     follow::start as follow,
 };
-use crate::peer::{Links, v1::SilentShard};
+use self::{clocks::Witnesses, watch::Watchers, watching::Watching};
+use crate::peer::{
+    Links,
+    v1::{SilentShard, Stamps},
+};
 
 /// This node's view of the cluster, and its connections to the other nodes.
 pub struct Topology {
@@ -51,6 +58,10 @@ pub struct Topology {
     pub clock: Arc<NodeClock>,
     /// The node's counters.
     pub metrics: Arc<Metrics>,
+    /// This node's watches at other nodes.
+    pub(crate) watching: Watching,
+    watchers: Watchers,
+    witnesses: Witnesses,
     /// Whether the catalog has been in sync with every shard.
     ready: tokio::sync::watch::Sender<bool>,
 }
@@ -73,9 +84,18 @@ impl Topology {
         };
         let links = Links::new(dial, source, metrics.clone());
         let me = host.identity().node_id;
+        let watching = Watching::new(shards.len());
         let shards = Shards::new(shards);
         let ready = tokio::sync::watch::Sender::new(false);
-        Arc::new(Self { me, host, shards, catalog, links, clock, metrics, ready })
+        let watchers = Watchers::default();
+        let witnesses = Witnesses::default();
+        Arc::new(Self { me, host, shards, catalog, links, clock, metrics, watching, watchers, witnesses, ready })
+    }
+
+    /// The latest stamps of a shard that this node watches at another node. They are `None` while it watches none, or
+    /// if that node has an older program. Only a read then shows whether something has changed.
+    pub fn stamps(&self, shard: ShardId) -> Option<Stamps> {
+        self.watching.stamps(shard)
     }
 
     /// The state that a shard's cells share on this node.

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | 0 | The leader settles outcomes, closes allowances and steps the actors that are due. |
 //! | [`COMMIT_MS`] | The entry of that tick is applied, and the leader's cells receive their allowances. |
-//! | half a tick | The other nodes report. They receive the result of the actors' previous steps. |
+//! | half a tick | The other nodes report, if they ask for something or a second is over. They receive the result of the actors' previous steps. |
 
 use std::{
     cmp::Reverse,
@@ -29,7 +29,10 @@ use andante_base::{
 };
 use andante_campaign::{
     book::{Book, CampaignState, Effect},
-    controller::{Controller, GRANT_AHEAD_MS, StepTime, restore_pacer, schedule::Moment},
+    controller::{
+        Controller, GRANT_AHEAD_MS, StepTime, restore_pacer,
+        schedule::{CALL_EVERY_MS, Moment},
+    },
     explain::{Losses, projection::Delivery},
     forecast::Interval,
     proto::{CloseExpired, Command, Create, Holder, Outcome, Spec, Tick, Update, command},
@@ -545,11 +548,13 @@ impl Cluster {
             follower.expiries.pop_first();
             follower.cells[position].schedule().wake_now();
         }
+        let half_tick_ms = self.settings.tick_ms / 2;
+        let call_ms = (at.monotonic_ms - half_tick_ms).next_multiple_of(CALL_EVERY_MS) + half_tick_ms;
         let mut sent = Vec::new();
         for (key, reason) in follower.shard.take_woken(at.monotonic_ms) {
             let position = self.positions[&key];
             let cell = &follower.cells[position];
-            if cell.schedule().poll(reason, at) {
+            if cell.schedule().poll_report(reason, at, call_ms) {
                 let next_epoch = || {
                     self.epoch += 1;
                     self.epoch

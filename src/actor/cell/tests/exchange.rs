@@ -1,6 +1,10 @@
 //! A follower's cell and the leader's cell, with guidance in place of an actor.
 
-use andante_campaign::{controller::sharing::TrafficUpdate, pacing::QUIET_OPPORTUNITIES, score::Throttle};
+use andante_campaign::{
+    controller::{schedule::CALL_EVERY_MS, sharing::TrafficUpdate},
+    pacing::QUIET_OPPORTUNITIES,
+    score::Throttle,
+};
 
 use super::*;
 
@@ -24,7 +28,7 @@ impl Pair {
         follower.shard.follow_log(0);
         let mut pair = Self { leader, follower, now_ms: 1_000 };
         assert_eq!(pair.bid(Intent::Offers), Ok(()));
-        assert_eq!(pair.run(TICK_MS).len(), 1);
+        assert_eq!(pair.run(CALL_EVERY_MS).len(), 1);
         pair
     }
 
@@ -54,7 +58,8 @@ impl Pair {
         for _ in 0..length_ms / TICK_MS {
             self.now_ms += TICK_MS;
             for (_, reason) in self.follower.shard.take_woken(self.now_ms) {
-                if self.follower.schedule().poll(reason, self.at()) {
+                if self.follower.schedule().poll_report(reason, self.at(), self.now_ms.next_multiple_of(CALL_EVERY_MS))
+                {
                     let (report, _) = self.follower.follower().report(NODE, self.at(), || 1);
                     self.follower.follower().apply(&report, self.answer(report));
                     reports.push(report);
@@ -87,6 +92,17 @@ fn a_refused_cell_stops_asking_until_the_refusal_is_lifted() {
 }
 
 #[test]
+fn a_request_for_an_allowance_goes_at_once_only_after_a_winner_has_found_no_token() {
+    let mut pair = Pair::new(&Guidance { quiet_ms: QUIET_MS, ..Guidance::default() });
+    assert_eq!(pair.bid(Intent::Offers), Ok(()));
+    assert_eq!(pair.run(3 * TICK_MS).len(), 0);
+    assert_eq!(pair.follower.take(&pair.query(Intent::Slots)), Err(TakeRefused::AtLeader));
+    let reports = pair.run(TICK_MS);
+    assert!(reports.len() == 1 && reports[0].runs_out, "{reports:?}");
+    assert_eq!(pair.run(2 * TICK_MS).len(), 1, "it fetches the allowance as soon as it can be there");
+}
+
+#[test]
 fn much_traffic_and_an_edit_end_the_quiet() {
     let mut pair = Pair::refused();
     (1..QUIET_OPPORTUNITIES).for_each(|_| assert_eq!(pair.bid(Intent::Offers), Ok(())));
@@ -95,7 +111,7 @@ fn much_traffic_and_an_edit_end_the_quiet() {
     assert_eq!(pair.reports_in(2), 0);
     let campaign = book_of(Spec::default()).campaigns().next().expect("it was created").clone();
     pair.follower.set_settings(CellSettings { revision: 2, ..CellSettings::new(&campaign) }.into());
-    assert_eq!(pair.run(TICK_MS).len(), 1);
+    assert_eq!(pair.run(CALL_EVERY_MS).len(), 1);
 }
 
 #[test]
@@ -144,7 +160,7 @@ fn a_quiet_holder_reports_a_take_within_a_second_and_stops_if_the_actor_has_fail
     assert_eq!((pair.run(1_000).len(), pair.reports_in(10)), (1, 0));
     pair.leader.tokens().end(1, HolderState::Failed);
     assert!(pair.follower.take(&pair.query(Intent::Slots)).is_ok());
-    assert_eq!(pair.run(TICK_MS).len(), 1);
+    assert_eq!(pair.run(CALL_EVERY_MS).len(), 1);
     assert!(pair.follower.take(&pair.query(Intent::Slots)).is_err());
     assert!(pair.reports_in(3) >= 3, "it must hear of the restart");
 }

@@ -56,12 +56,18 @@ impl Management {
     }
 }
 
-/// Keeps this node's copy of the accounts up to date.
+/// Keeps this node's copy of the accounts up to date. It reads a shard on another node only if its stamp has moved.
 pub(crate) async fn follow_shards(accounts: Arc<Accounts>) {
     let follow = async |shard: ShardId| {
+        let known_stamp = accounts.known.read().stamps.get(&shard).copied();
         // A replica that is behind only reports a change later, but the first copy must be whole.
-        if !(accounts.known.read().stamps.contains_key(&shard) && accounts.topology.host.has_replica(shard)) {
-            return drop(accounts.read_changes(shard, Instant::now() + PAUSE).await);
+        if known_stamp.is_none() || !accounts.topology.host.has_replica(shard) {
+            let heard_stamp = accounts.topology.stamps(shard).map(|stamps| stamps.accounts);
+            let is_current = known_stamp.zip(heard_stamp).is_some_and(|(known, heard)| known >= heard);
+            if !is_current {
+                drop(accounts.read_changes(shard, Instant::now() + PAUSE).await);
+            }
+            return;
         }
         let mut next = Some(accounts.changes_query(shard));
         while let Some(query) = next

@@ -109,7 +109,8 @@ impl RouterService for Handler {
         &self,
         request: Request<v1::WatchCatalogRequest>,
     ) -> Result<Response<Self::WatchCatalogStream>, Status> {
-        let watch = self.part(|parts| &parts.topology)?.watch(ShardId(request.get_ref().shard));
+        let v1::WatchCatalogRequest { shard, node_id } = *request.get_ref();
+        let watch = self.part(|parts| &parts.topology)?.watch(ShardId(shard), node_id);
         let watch = watch
             .ok_or_else(|| Status::unavailable("this node has no replica of the shard, or it is not in sync yet"))?;
         Ok(Response::new(Box::pin(watch.map(Ok))))

@@ -789,6 +789,10 @@ pub struct WatchCatalogRequest {
     /// The shard.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
+    /// The calling node. The stream sends no heartbeat while that node's exchange calls have `watched_shards`. Older programs
+    /// ignore it.
+    #[prost(uint64, tag = "2")]
+    pub node_id: u64,
 }
 /// A part of the snapshot, or a change. A message without campaigns is a heartbeat.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -814,6 +818,39 @@ pub struct WatchCatalogResponse {
     /// Keys of removed campaigns.
     #[prost(fixed64, repeated, tag = "7")]
     pub removed: ::prost::alloc::vec::Vec<u64>,
+    /// The version of the replica's campaigns and stamps with this message. Programs before feature level 8 send 0.
+    #[prost(uint64, tag = "8")]
+    pub version: u64,
+    /// The stamps as of this message. Programs before feature level 8 leave them out.
+    #[prost(message, optional, tag = "9")]
+    pub stamps: ::core::option::Option<Stamps>,
+}
+/// Numbers that change with the parts of a shard that other nodes follow. Those nodes read a part only after its stamp has
+/// changed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Stamps {
+    /// The stamp of the latest change of an account.
+    #[prost(uint64, tag = "1")]
+    pub accounts: u64,
+    /// The stamp of the rights in the track register.
+    #[prost(fixed64, tag = "2")]
+    pub rights: u64,
+}
+/// The heartbeat of a watch, as a part of an exchange's answer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchHeartbeat {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The `version` of the watch's latest message. A node that has received that message is current up to `index`.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// The index up to which the replica has applied the shard's log.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    /// How many further entries of the log the replica knows.
+    #[prost(uint64, tag = "4")]
+    pub unapplied: u64,
 }
 /// A campaign in the catalog. Nodes of feature level 2 send only key, name and tracks.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -972,6 +1009,9 @@ pub struct ExchangeRequest {
     /// Whether the calling node has no memory left for frequency caps. Older programs ignore it.
     #[prost(bool, tag = "7")]
     pub is_cap_memory_full: bool,
+    /// The shards that the calling node watches at the called node. Older programs ignore it.
+    #[prost(uint32, repeated, tag = "8")]
+    pub watched_shards: ::prost::alloc::vec::Vec<u32>,
 }
 /// A token of a campaign with a frequency cap.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1140,6 +1180,15 @@ pub struct ExchangeResponse {
     /// The position after those tokens. The next request repeats it.
     #[prost(uint64, tag = "5")]
     pub position: u64,
+    /// The heartbeats for the request's `watched_shards`. Programs before feature level 8 send none.
+    #[prost(message, repeated, tag = "6")]
+    pub heartbeats: ::prost::alloc::vec::Vec<WatchHeartbeat>,
+    /// The called node's wall clock in UTC milliseconds. Programs before feature level 8 send 0.
+    #[prost(uint64, tag = "7")]
+    pub wall_ms: u64,
+    /// Its verified time in UTC milliseconds, or 0 if it has none yet.
+    #[prost(uint64, tag = "8")]
+    pub verified_ms: u64,
 }
 /// A shard that the called node leads.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
