@@ -95,8 +95,10 @@
 //!   One operation can empty several nodes. Outside the log, requests for tokens share a call ([`SHARED_TAKES`]), and a
 //!   node that leaves hands over its counts for forecasts ([`HANDED_COUNTS`]).
 //! - **8** This level is not released yet. A request can carry its listener's history, and the book then records no play for
-//!   the frequency cap ([`LISTENER_HISTORY`]). A node reports that it is stopping, or that its memory for frequency caps is full.
-//!   Those reports need no check, because older programs ignore them.
+//!   the frequency cap ([`LISTENER_HISTORY`]). An owner can opt in a million tracks ([`LARGE_OPT_INS`]).
+//!
+//!   A node reports that it is stopping, or that its memory for frequency caps is full. The exchange carries the clock and the
+//!   heartbeats of watches, and a watch carries its shard's stamps. None of this needs a check, because older programs ignore it.
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -108,7 +110,7 @@ use std::collections::BTreeMap;
 use andante_api::settings::{SETTINGS, Setting};
 use andante_campaign::{
     lift::Method,
-    limits::{OPEN_ALLOWANCES_MAX, OPEN_ALLOWANCES_OF_MANY_MAX},
+    limits::{OPEN_ALLOWANCES_MAX, OPEN_ALLOWANCES_OF_MANY_MAX, OPT_IN_TRACKS_MAX},
     pacing::Pacer,
     proto::{
         Caller, Checkpoint, Content, Delete, Kind as OutcomeKind, Outcome, OwnerCommand, SetState, Settle, Spec, State,
@@ -124,6 +126,11 @@ pub const FEATURE_LEVEL: u32 = 8;
 
 /// From this level on frequency caps are counted in the history of a request that has one.
 pub const LISTENER_HISTORY: u32 = 8;
+/// An owner may opt in more than [`FORMER_OPT_IN_TRACKS_MAX`] tracks. Older programs would refuse to change its terms or
+/// to add to its selection.
+pub const LARGE_OPT_INS: u32 = 8;
+/// The tracks that an owner may opt in before [`LARGE_OPT_INS`].
+pub const FORMER_OPT_IN_TRACKS_MAX: u64 = 100_000;
 
 /// Programs of this level count requests for forecasts. The cluster may have a lower one, because the log is not involved.
 pub const FORECASTS: u32 = 5;
@@ -304,6 +311,11 @@ pub fn level(directory: &Directory) -> u32 {
 /// The most allowances that a campaign may have open in a cluster of this level.
 pub fn open_allowances_max(level: u32) -> usize {
     if level >= MANY_HOLDERS { OPEN_ALLOWANCES_OF_MANY_MAX } else { OPEN_ALLOWANCES_MAX }
+}
+
+/// The most tracks that an owner may opt in in a cluster of this level.
+pub fn opt_in_tracks_max(level: u32) -> u64 {
+    if level >= LARGE_OPT_INS { OPT_IN_TRACKS_MAX } else { FORMER_OPT_IN_TRACKS_MAX }
 }
 
 /// The first of a campaign's settings that a cluster of this level lacks.

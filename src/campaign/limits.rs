@@ -15,7 +15,7 @@ pub const LABEL_BYTES_MAX: usize = 63;
 /// Tracks of a campaign: the catalog holds one entry for each.
 pub const TRACKS_MAX: usize = 500;
 /// Tracks that one owner can opt in. Each change reads all of them.
-pub const OPT_IN_TRACKS_MAX: u64 = 100_000;
+pub const OPT_IN_TRACKS_MAX: u64 = 1_000_000;
 /// Bytes of a track id.
 pub const TRACK_BYTES_MAX: usize = 64;
 /// Surfaces a campaign may name.

@@ -10,7 +10,7 @@ use super::{Client, attempts::Attempts, error::CallError, retry::Kind, unsupport
 
 /// The tracks of one message. The longest valid ones then fit into it.
 const MESSAGE_TRACKS: usize = 1_000;
-/// The shortest deadline of these calls, each of which may read 100,000 tracks.
+/// The shortest deadline of these calls, each of which may read a million tracks.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// What an older cluster lacks.
 const FEATURE: &str = "opt-ins";

@@ -44,14 +44,14 @@ START_PATIENCE_S = 120
 
 
 @contextmanager
-def node(program: Path, data: Path) -> Iterator[tuple[int, str]]:
+def node(program: Path, data: Path, shards: int = 4, settings: dict[str, int] = SETTINGS) -> Iterator[tuple[int, str]]:
     """Runs a node, and yields its process id and its address."""
     with ExitStack() as ports:
         sockets = [ports.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
         addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
-    command = [str(program), "node", f"--data-dir={data}", "--shards=4", "--log-filter=error"]
+    command = [str(program), "node", f"--data-dir={data}", f"--shards={shards}", "--log-filter=error"]
     command += [f"--{kind}={address}" for kind, address in zip(["grpc", "http", "peer"], addresses, strict=True)]
-    command += [f"--set=settings.{name}={value}" for name, value in SETTINGS.items()]
+    command += [f"--set=settings.{name}={value}" for name, value in settings.items()]
     # Huge pages would hide the growth of a small node.
     with subprocess.Popen(command, env={**os.environ, "MIMALLOC_ALLOW_THP": "0"}, stdout=subprocess.DEVNULL) as process:
         try:

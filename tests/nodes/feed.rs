@@ -451,3 +451,26 @@ async fn a_former_owner_pays_for_its_late_play_after_a_deletion_until_an_operato
     drop(client);
     served.stop().await;
 }
+
+/// The manual states for how long the default backlog lasts at this rate.
+#[tokio::test(start_paused = true)]
+async fn the_default_backlog_holds_four_minutes_of_a_shard_that_bills_1700_plays_a_second() {
+    const PLAYS: u64 = 100;
+    let served = Served::start().await;
+    let client = client(served.grpc);
+    let name = "spring-release-of-a-band";
+    let track = "4uLU6hMCjMI75M1A2tKUQC";
+    let owner = "northlight-records".to_owned();
+    served
+        .create(v1::CampaignSpec { owner, track_ids: vec![track.into()], budget_micros: 1 << 40, ..spec(name) })
+        .await;
+    create_reader(&client, "r").await;
+    for _ in 0..PLAYS {
+        assert_eq!(report(&served, &served.place(track).await.token).await.0, OutcomeStatus::Billed);
+    }
+    let status = client.feed_status().await.expect("a status");
+    assert!(status.readers[0].lag_rows >= PLAYS);
+    // The exporter lets a quarter of the backlog fill before it exports.
+    let seconds = status.limit_bytes * 3 / 4 / (status.backlog_bytes / PLAYS) / 1_700;
+    assert!(seconds >= 240, "{seconds} s with {} bytes for each play", status.backlog_bytes / PLAYS);
+}

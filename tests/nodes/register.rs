@@ -115,3 +115,19 @@ async fn a_cluster_of_level_4_has_no_register_and_stores_no_track() {
     let found = client.get_tracks(v1::GetTracksRequest { names: vec!["t".into()] }).await.expect("answers");
     assert!(!found.has_register && found.unknown == ["t"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_may_opt_in_a_million_tracks_once_all_nodes_know_that_limit() {
+    for (level, most) in [(7, 100_000), (8, 1_000_000)] {
+        let trio = Trio::of_level(level, 1, Settings::default()).await;
+        let api = trio.serve(0).await;
+        let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
+        let allow = async |tracks| {
+            let terms = Some(OwnerTerms { max_opt_in_tracks: Some(tracks), ..OwnerTerms::default() });
+            client.set_terms(v1::SetTermsRequest { owner: spec("a").owner, terms, ..Default::default() }).await
+        };
+        assert!(allow(most).await.is_ok() && allow(most + 1).await.is_err(), "level {level}");
+        let selection = client.get_selection(v1::GetSelectionRequest { owner: spec("a").owner }).await.expect("reads");
+        assert_eq!(selection.selection.expect("a selection").max_tracks, most);
+    }
+}

@@ -5803,7 +5803,7 @@ pub struct OwnerTerms {
     /// caller, and also bars tracks in existing campaigns. The standard is false.
     #[prost(bool, optional, tag = "14")]
     pub own_tracks_only: ::core::option::Option<bool>,
-    /// The most tracks that the owner may opt in, up to 100,000. Opt-ins cost nothing, so the standard is 0.
+    /// The most tracks that the owner may opt in, up to 1,000,000. Opt-ins cost nothing, so the standard is 0.
     #[prost(uint64, optional, tag = "15")]
     pub max_opt_in_tracks: ::core::option::Option<u64>,
     /// The credit limit, in micros. The owner's debts and bookings may exceed its payments by this amount. The standard
@@ -14061,7 +14061,7 @@ pub struct ChangeSelectionRequest {
     /// Required in the first message, and not allowed in later ones.
     #[prost(message, optional, tag = "1")]
     pub change: ::core::option::Option<SelectionChange>,
-    /// The next tracks. A selection has at most 100,000 tracks, and a call at most 200,000 entries.
+    /// The next tracks. A selection has at most 1,000,000 tracks, and a call at most 2,000,000 entries.
     #[prost(message, repeated, tag = "2")]
     pub tracks: ::prost::alloc::vec::Vec<OptInTrack>,
 }

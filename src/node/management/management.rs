@@ -27,6 +27,7 @@ use crate::{
     attention::Flagger,
     bars::Enforcer,
     chores::Findings,
+    requests::opt_in::paged::Paged,
 };
 
 /// One node's access to the campaigns of the whole cluster.
@@ -59,6 +60,7 @@ pub struct Management {
     /// nor fence each other.
     pub(crate) bookings: [Mutex<()>; owners::PARTS],
     pub(crate) findings: Findings,
+    pub(crate) paged: Paged,
 }
 
 impl Management {
@@ -118,6 +120,7 @@ impl Management {
             reports,
             feed,
             backups,
+            paged: Paged::default(),
             accounts: Arc::new(Accounts::new(topology.clone(), shards.clone())),
             blocked: blocked.clone(),
             shards,

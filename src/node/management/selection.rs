@@ -191,12 +191,20 @@ impl Selection {
 
     /// The carrier of each track in each month.
     pub async fn homes(&self) -> BTreeMap<&str, [Option<&Carrier>; 2]> {
-        let mut homes: BTreeMap<&str, [Option<&Carrier>; 2]> = BTreeMap::new();
-        for carrier in &self.carriers {
+        self.homes_as(|_, carrier| carrier).await
+    }
+
+    /// The same with something else for each carrier, which is made from its position and from itself.
+    pub async fn homes_as<'a, T: Copy>(
+        &'a self,
+        home: fn(usize, &'a Carrier) -> T,
+    ) -> BTreeMap<&'a str, [Option<T>; 2]> {
+        let mut homes: BTreeMap<&str, [Option<T>; 2]> = BTreeMap::new();
+        for (at, carrier) in self.carriers.iter().enumerate() {
             for month in [THIS_MONTH, NEXT_MONTH] {
                 checkpoint().await;
                 for track in &carrier.months[month].tracks {
-                    homes.entry(track).or_default()[month].get_or_insert(carrier);
+                    homes.entry(track).or_default()[month].get_or_insert(home(at, carrier));
                 }
             }
         }

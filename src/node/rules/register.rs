@@ -13,8 +13,10 @@ use andante_campaign::{
 };
 use andante_files::value::{self, clean, fold};
 
-/// The tracks that a register holds, which take some 3 GB on a node that has all shards.
-pub const TRACKS_MAX: u64 = 20_000_000;
+/// The tracks that one shard holds. They take about 500 MB on each of its replicas.
+const SHARD_TRACKS_MAX: u64 = 2_000_000;
+/// A cluster with few shards holds this many all the same.
+const FEW_SHARDS_TRACKS_MAX: u64 = 20_000_000;
 /// The entries of one call that puts or removes tracks.
 pub const CHANGES_MAX: usize = 10_000;
 /// The names of one call that gets tracks, and the tracks of one page. The longest tracks then fit into a message.
@@ -28,9 +30,14 @@ pub const REASON_BYTES_MAX: usize = 200;
 /// The tracks that a warning names.
 const NAMED_MAX: usize = 5;
 
-/// The share of [`TRACKS_MAX`] that one shard holds.
+/// The tracks that the register of a cluster with this many shards holds, if they spread evenly.
+pub fn tracks_max(shards: usize) -> u64 {
+    (shards as u64 * SHARD_TRACKS_MAX).max(FEW_SHARDS_TRACKS_MAX)
+}
+
+/// The share of [`tracks_max`] that one shard holds.
 pub fn shard_tracks_max(shards: usize) -> u64 {
-    TRACKS_MAX.div_ceil(shards.max(1) as u64)
+    tracks_max(shards).div_ceil(shards.max(1) as u64)
 }
 
 /// The tracks that a campaign may promote.
@@ -247,6 +254,12 @@ impl Lookup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sixty_four_shards_hold_a_hundred_million_tracks_and_few_shards_hold_twenty_million() {
+        assert_eq!([1, 3, 10, 16, 64].map(tracks_max), [20, 20, 20, 32, 128].map(|millions| millions * 1_000_000));
+        assert_eq!([1, 3, 16, 64].map(shard_tracks_max), [20_000_000, 6_666_667, 2_000_000, 2_000_000]);
+    }
 
     #[test]
     fn an_ineligible_track_is_always_forbidden_and_an_opt_in_needs_the_rights() {

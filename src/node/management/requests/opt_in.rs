@@ -4,13 +4,17 @@ pub mod change;
 pub mod export;
 pub(crate) mod follow;
 pub mod lists;
+pub mod paged;
 mod request;
+
+use std::sync::Arc;
 
 use andante_base::{feature, owners};
 use andante_campaign::proto::Caller;
 use andante_macros::boxed;
 use tokio::time::Instant;
 
+use self::paged::Listing;
 use super::{blocked::read_directory, campaign::check_owner, error::ApiError, owner};
 use crate::{Management, selection::Selection};
 
@@ -38,4 +42,23 @@ pub async fn read(
     let owner = owner_of(management, owner, caller)?;
     read_directory(management, deadline).await?;
     Ok(management.carriers.selection(&owner, management.agreed_ms(), deadline).await?)
+}
+
+/// Reads an owner's opt-in for a page of a list. The later pages of a large one may come from an earlier read.
+#[boxed]
+pub async fn read_for_page(
+    management: &Management,
+    owner: &str,
+    page_token: &str,
+    caller: &Caller,
+    deadline: Instant,
+) -> Result<Arc<Listing>, ApiError> {
+    if !page_token.is_empty()
+        && let Some(listing) = management.paged.get(&owner_of(management, owner, caller)?)
+    {
+        return Ok(listing);
+    }
+    let listing = Arc::new(Listing::new(read(management, owner, caller, deadline).await?));
+    management.paged.keep(&listing);
+    Ok(listing)
 }

@@ -10,7 +10,7 @@ use andante_campaign::{
 };
 use andante_machine::sort::SharedSort as _;
 use andante_macros::boxed;
-use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TRACKS_MAX, TrackFilter};
+use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TrackFilter};
 use tokio::time::Instant;
 
 use super::{admission::Admission, campaign::check_owner, error::ApiError, owner, stopped};
@@ -128,7 +128,8 @@ pub async fn put(
             TrackResult::Updated => response.updated += 1,
             TrackResult::Unchanged => response.unchanged += 1,
             TrackResult::Full => {
-                let is_full = || format!("the register is full. It holds about {TRACKS_MAX} tracks");
+                let capacity = register::tracks_max(management.topology.shards.count());
+                let is_full = || format!("the register is full. It holds about {capacity} tracks");
                 let description = management.host().shortage().map_or_else(is_full, |shortage| shortage.to_string());
                 response.failures.push(TrackFailure { index, field: String::new(), description });
             }
@@ -196,6 +197,6 @@ pub async fn list(
         tracks: page.tracks.into_iter().map(register::to_wire).collect(),
         next_page_token: page.next.unwrap_or_default(),
         registered: if is_bound { 0 } else { page.registered },
-        capacity: TRACKS_MAX,
+        capacity: register::tracks_max(management.topology.shards.count()),
     })
 }

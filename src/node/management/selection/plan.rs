@@ -50,6 +50,8 @@ pub struct Change {
 pub struct Room {
     /// The artists that can have carriers of their own in one month. The tracks of further artists share carriers.
     pub artists_max: usize,
+    /// The tracks that the owner may opt in.
+    pub tracks_max: usize,
     /// The settings that the owner's terms give each carrier.
     pub terms: Spec,
     /// Names that have turned out to belong to other campaigns.
@@ -64,7 +66,7 @@ impl Room {
     /// The carriers beyond which no artist gets a new one. An artist needs one for last month's late plays, for this
     /// month or for the next. The rest is for artists with many tracks.
     fn carriers_max(&self) -> usize {
-        3 * self.artists_max + 400
+        3 * self.artists_max + (2 * self.tracks_max / CARRIER_TRACKS_MAX).max(400)
     }
 }
 
@@ -97,7 +99,19 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
         let named = carrier.paused_tracks.iter().filter_map(|track| change.tracks.get_key_value(track));
         paused.extend(named.map(|(track, _)| (track.as_str(), at)));
     }
-    let mut draft = Draft { after, by_artist, change, room, paused, moved: Vec::new(), sharing_artists: 0 };
+    let used_names = before.carriers.iter().map(|carrier| carrier.name.clone()).chain(before.leaving.clone()).collect();
+    let names = Names { used: used_names, next_parts: BTreeMap::new() };
+    let mut draft = Draft {
+        after,
+        by_artist,
+        full: BTreeMap::new(),
+        names,
+        change,
+        room,
+        paused,
+        moved: Vec::new(),
+        sharing_artists: 0,
+    };
     for month in usize::from(change.from_next_month)..=NEXT_MONTH {
         let homes = draft.remove(month).await;
         if change.action != SelectionAction::Remove {
@@ -155,11 +169,37 @@ fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_ha
 /// The position of each track's carrier in one month.
 type Homes = BTreeMap<String, usize>;
 
+/// Finds names for new carriers.
+struct Names {
+    /// The names of the present carriers, and of those that are being deleted.
+    used: BTreeSet<String>,
+    /// For each artist and first number, the lowest number from there on that may still be free.
+    next_parts: BTreeMap<(String, u64), u64>,
+}
+
+impl Names {
+    /// The artist's first unused name with at least this number.
+    fn first_free(&mut self, owner: &str, artist: &str, first: u64) -> String {
+        let part = self.next_parts.entry((artist.to_owned(), first)).or_insert(first);
+        loop {
+            let name = carrier_name(owner, artist, *part);
+            if !self.used.contains(&name) {
+                return name;
+            }
+            *part += 1;
+        }
+    }
+}
+
 /// A selection while it is being changed.
 struct Draft<'a> {
     after: Selection,
     /// The positions of each artist's carriers.
     by_artist: BTreeMap<String, Vec<usize>>,
+    /// How many of each artist's first carriers can take no further track in the month that is being planned. Without
+    /// it, every track of a large artist would look at all of them again.
+    full: BTreeMap<String, usize>,
+    names: Names,
     change: &'a Change,
     room: &'a Room,
     /// For each track that the change names and that a paused carrier holds, that carrier's index in `after.carriers`.
@@ -192,6 +232,7 @@ impl<'a> Draft<'a> {
 
     /// Puts each named track into a carrier of its artist.
     async fn add(&mut self, month: usize, homes: Homes) {
+        self.full.clear();
         let mut other_month: BTreeMap<&'a str, usize> = BTreeMap::new();
         for (at, carrier) in self.after.carriers.iter().enumerate() {
             checkpoint().await;
@@ -245,6 +286,7 @@ impl<'a> Draft<'a> {
         if let Some(from) = home.filter(|from| *from != to) {
             self.after.carriers[from].months[month].tracks.remove(track);
             self.moved.push((from, month, track));
+            self.full.remove(&self.after.carriers[from].artist);
         }
         let carrier = &mut self.after.carriers[to];
         carrier.months[month].tracks.insert(track.to_owned());
@@ -271,7 +313,13 @@ impl<'a> Draft<'a> {
             let Carrier { known_tracks, log_bytes, .. } = carriers[*at];
             is_crowded || known_tracks < TRACKS_REMEMBERED as u64 && log_bytes < OPT_IN_LOG_BYTES_MAX as u64 / 2
         };
-        let found = self.by_artist.get(artist).into_iter().flatten().copied().filter(has_room).find(is_fresh);
+        let own = self.by_artist.get(artist).map_or(&[][..], Vec::as_slice);
+        let known_full = self.full.get(artist).copied().unwrap_or(0);
+        let full = known_full + own[known_full..].iter().take_while(|at| !(has_room(at) && is_fresh(at))).count();
+        let found = own.get(full).copied();
+        if full > known_full {
+            self.full.insert(artist.to_owned(), full);
+        }
         let at = match found {
             Some(at) => at,
             None if is_crowded && !artist.is_empty() => {
@@ -285,19 +333,21 @@ impl<'a> Draft<'a> {
     }
 
     fn add_carrier(&mut self, artist: &str) -> usize {
-        let Selection { owner, carriers, leaving, .. } = &mut self.after;
-        let own = self.by_artist.entry(artist.to_owned()).or_default();
-        let free_from = |first: u64| {
-            let mut names = (first..).map(|part| carrier_name(owner, artist, part));
-            let is_free = |name: &String| !leaving.contains(name) && own.iter().all(|at| carriers[*at].name != *name);
-            names.find(is_free).expect("there are more numbers than carriers")
-        };
-        let name = Some(free_from(0)).filter(|name| !self.room.taken.contains(name));
-        let name = name.unwrap_or_else(|| free_from(self.room.spare_part));
-        own.push(carriers.len());
+        let Selection { owner, carriers, .. } = &mut self.after;
+        let mut name = self.names.first_free(owner, artist, 0);
+        if self.room.taken.contains(&name) {
+            name = self.names.first_free(owner, artist, self.room.spare_part);
+        }
+        self.names.used.insert(name.clone());
+        let at = carriers.len();
+        self.by_artist.entry(artist.to_owned()).or_default().push(at);
         let terms = self.room.terms.clone();
         carriers.push(Carrier { name, artist: artist.to_owned(), terms, updated_ms: u64::MAX, ..Carrier::default() });
-        carriers.len() - 1
+        if at + 1 + self.after.leaving.len() == self.room.carriers_max() {
+            // From now on, carriers with a long history take tracks again.
+            self.full.clear();
+        }
+        at
     }
 }
 

@@ -134,6 +134,20 @@ fn a_large_artist_gets_several_carriers_and_artists_beyond_the_limit_share_one()
 }
 
 #[test]
+fn many_tracks_of_one_artist_fill_one_carrier_after_the_other_and_use_freed_room_again() {
+    let room = Desk::new(2).room;
+    let tracks = 40 * CARRIER_TRACKS_MAX as u32;
+    let first = block_on(plan(&Selection::default(), &change(Add, (0..tracks).map(|track| (track, 0))), &room)).after;
+    let moved = change(Replace, (tracks / 2..tracks + tracks / 2).map(|track| (track, 0)));
+    let fresh = first.carriers.iter().map(|carrier| Carrier { known_tracks: 0, ..carrier.clone() }).collect();
+    let second = block_on(plan(&Selection { carriers: fresh, ..first.clone() }, &moved, &room)).after;
+    for selection in [first, second] {
+        let names = BTreeSet::from_iter(selection.carriers.iter().map(|carrier| &carrier.name));
+        assert_eq!((names.len(), selection.carriers.len(), selection.len(THIS_MONTH)), (40, 40, tracks.into()));
+    }
+}
+
+#[test]
 fn new_artists_in_every_upload_do_not_fill_the_cluster() {
     let mut selection = Selection::default();
     for round in 0..300 {

@@ -19,11 +19,11 @@ use super::{
 };
 
 /// The entries of one change. A list may name a track more than once.
-const ENTRIES_MAX: usize = 200_000;
+const ENTRIES_MAX: usize = 2_000_000;
 /// The tracks of one `WithdrawTracks`.
 const WITHDRAWN_MAX: usize = 10_000;
 /// The texts of one change, which the node holds in memory.
-const ENTRIES_BYTES_MAX: usize = 64 << 20;
+const ENTRIES_BYTES_MAX: usize = 256 << 20;
 
 pub(crate) struct OptInHandler(pub(crate) Arc<Api>);
 
@@ -91,7 +91,9 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         let caller = &book_caller(request.extensions());
         work_for(&asked.owner, caller);
         api.answer(Method::ListSelectedArtists, request.metadata(), "", |deadline| async move {
-            lists::artists(&opt_in::read(api.management(), &asked.owner, caller, deadline).await?, asked).await
+            let listing =
+                opt_in::read_for_page(api.management(), &asked.owner, &asked.page_token, caller, deadline).await?;
+            lists::artists(&listing.selection, asked).await
         })
         .await
     }
@@ -105,8 +107,9 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
         let caller = &book_caller(request.extensions());
         work_for(&asked.owner, caller);
         api.answer(Method::ListSelectedTracks, request.metadata(), "", |deadline| async move {
-            let selection = opt_in::read(api.management(), &asked.owner, caller, deadline).await?;
-            lists::tracks(api.management(), caller, &selection, asked, deadline).await
+            let listing =
+                opt_in::read_for_page(api.management(), &asked.owner, &asked.page_token, caller, deadline).await?;
+            lists::tracks(api.management(), caller, &listing, asked, deadline).await
         })
         .await
     }
@@ -131,7 +134,7 @@ async fn receive(
     mut requests: Streaming<v1::ChangeSelectionRequest>,
 ) -> Result<(v1::SelectionChange, Vec<v1::OptInTrack>), ApiError> {
     let job = Job::current().ok_or(ApiError::Internal)?;
-    let mut asked = None;
+    let mut asked: Option<v1::SelectionChange> = None;
     let mut tracks = Vec::new();
     let mut bytes = 0;
     while let Some(request) =
@@ -145,12 +148,14 @@ async fn receive(
         asked = asked.or(request.change);
         bytes += request.tracks.iter().map(|entry| entry.track.len() + entry.artist.len()).sum::<usize>();
         tracks.extend(request.tracks);
-        if tracks.len() > ENTRIES_MAX || bytes > ENTRIES_BYTES_MAX {
+        // A caller that announces too many need not send them first.
+        let announced = asked.as_ref().and_then(|asked| asked.track_count).unwrap_or(0);
+        if announced.max(tracks.len() as u64) > ENTRIES_MAX as u64 || bytes > ENTRIES_BYTES_MAX {
             let why = format!("must have at most {ENTRIES_MAX} entries and {} MiB", ENTRIES_BYTES_MAX >> 20);
             return Err(ApiError::invalid("tracks", why));
         }
     }
-    let asked: v1::SelectionChange = asked.ok_or_else(|| ApiError::invalid("change", "is required"))?;
+    let asked = asked.ok_or_else(|| ApiError::invalid("change", "is required"))?;
     match asked.track_count {
         Some(count) if count != tracks.len() as u64 => {
             Err(ApiError::invalid("change.track_count", format!("is {count}, but {} tracks arrived", tracks.len())))

@@ -23,10 +23,10 @@ use crate::{
     track_list::{self, Layout, described, each_row, exact},
 };
 
-/// The largest file, which has room for 100,000 rows of a catalogue with many columns.
-const FILE_BYTES_MAX: u64 = 256 << 20;
+/// The largest file, which has room for a million rows of a catalogue with many columns.
+const FILE_BYTES_MAX: u64 = 1 << 30;
 /// The most rows, which is what a call can have.
-const ROWS_MAX: usize = 200_000;
+const ROWS_MAX: usize = 2_000_000;
 const COLUMNS_NAMED: usize = 8;
 const ROWS_NAMED: usize = 20;
 

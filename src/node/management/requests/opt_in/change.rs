@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1::{OptInTrack, SelectionAction, SelectionChange, SelectionDifference};
-use andante_base::{words, work::checkpoint};
-use andante_campaign::{limits::OPT_IN_TRACKS_MAX, proto::Caller};
+use andante_base::{feature, words, work::checkpoint};
+use andante_campaign::proto::Caller;
 use andante_macros::boxed;
 use tokio::time::Instant;
 
@@ -28,8 +28,10 @@ const ROUNDS_MAX: u32 = 12;
 /// Clients may retry after this time if other changes kept interfering.
 const RETRY_AFTER_MS: u64 = 500;
 /// The artists of one owner that get carriers of their own, and the part of a node's campaigns that they may be.
-const ARTISTS_MAX: u64 = 10_000;
+const ARTISTS_MAX: u64 = 100_000;
 const ARTISTS_PART: u64 = 20;
+/// The same artists before [`feature::LARGE_OPT_INS`].
+const FORMER_ARTISTS_MAX: u64 = 10_000;
 /// The records that an owner may cause, as a base and for each track that it may opt in. That is enough to replace all
 /// tracks and artists every month for as long as records are kept.
 const RECORDED_BASE_BYTES: u64 = 4 << 20;
@@ -54,6 +56,10 @@ pub async fn run(
     let allowed = admission::allowed_tracks(management, owner, true);
     let resolved = Resolver { management, caller, owner, allowed, deadline }.resolve(&asked, &tracks).await?;
     drop(tracks);
+    if asked.action() != SelectionAction::Remove {
+        // Planning takes far longer than reading, so this refusal comes before it.
+        check_count(management, resolved.change.tracks.len() as u64)?;
+    }
     let job =
         Job { management, caller, owner, change: &resolved.change, etag: &asked.etag, is_limited: true, deadline };
     let (before, plan) = if asked.dry_run { job.plan(&job.room(0), true).await? } else { job.make().await? };
@@ -85,7 +91,17 @@ pub(in crate::requests) async fn follow_pause(
 pub(super) fn max_tracks(management: &Management, caller: &Caller, owner: &str) -> u64 {
     let terms =
         admission::terms_of(management, &admission::record(management, owner)).filter(|_| !caller.owners.is_empty());
-    terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
+    terms.map_or(feature::opt_in_tracks_max(management.shards.feature_level()), |terms| terms.max_opt_in_tracks())
+}
+
+/// Refuses a selection that no owner may have.
+fn check_count(management: &Management, count: u64) -> Result<(), ApiError> {
+    let max = feature::opt_in_tracks_max(management.shards.feature_level());
+    if count <= max {
+        return Ok(());
+    }
+    let reason = format!("a selection has at most {max} tracks, but this one would have {count}");
+    Err(WriteError::Limited { reason }.into())
 }
 
 #[derive(Clone, Copy)]
@@ -175,9 +191,12 @@ impl Job<'_> {
     fn room(&self, stamp: u64) -> Room {
         let management = self.management;
         let terms = follow::carrier_terms(self.management, self.owner);
-        let artists_max = max_tracks(self.management, self.caller, self.owner).min(ARTISTS_MAX);
-        let artists_max = artists_max.min(management.settings.max_campaigns / ARTISTS_PART) as usize;
-        Room { artists_max, terms, taken: BTreeSet::new(), spare_part: stamp, level: management.shards.feature_level() }
+        let tracks_max = max_tracks(self.management, self.caller, self.owner);
+        let level = management.shards.feature_level();
+        // An older program would group the further artists again with each change.
+        let artists_max = if level >= feature::LARGE_OPT_INS { ARTISTS_MAX } else { FORMER_ARTISTS_MAX };
+        let artists_max = artists_max.min(tracks_max).min(management.settings.max_campaigns / ARTISTS_PART) as usize;
+        Room { artists_max, tracks_max: tracks_max as usize, terms, taken: BTreeSet::new(), spare_part: stamp, level }
     }
 
     /// Refuses a change that promotes more than the owner may. One that only withdraws tracks always passes.
@@ -190,8 +209,8 @@ impl Job<'_> {
             RECORDED_BASE_BYTES + max * RECORDED_TRACK_BYTES + room.artists_max as u64 * RECORDED_ARTIST_BYTES;
         let reason = if !caller.owners.is_empty() && management.blocked.is_suspended(owner) {
             format!("the owner {owner:?} is suspended, so it can only withdraw tracks. Ask the operator")
-        } else if count > OPT_IN_TRACKS_MAX {
-            format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but this one would have {count}")
+        } else if let Err(refusal) = check_count(management, count) {
+            return Err(refusal);
         } else if count > max {
             let finding =
                 format!("the terms of {owner:?} allow {max} opted-in tracks, but the selection would have {count}");

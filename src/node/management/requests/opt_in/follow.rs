@@ -82,6 +82,7 @@ impl Chore for TermsKeeper {
 
     async fn round(&mut self, job: &Arc<Job>) -> Result<(), String> {
         let management = &*self.management;
+        management.paged.forget_old();
         // Before feature level 6, each booking under a limit changes the version too.
         if self.terms_version != management.accounts.terms_version() {
             self.terms_version = management.accounts.terms_version();

@@ -10,7 +10,7 @@ use andante_macros::boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::change::max_tracks;
+use super::{change::max_tracks, paged::Listing};
 use crate::{
     Management,
     requests::error::ApiError,
@@ -110,19 +110,20 @@ pub async fn artists(
 pub async fn tracks(
     management: &Management,
     caller: &Caller,
-    selection: &Selection,
+    listing: &Listing,
     asked: &v1::ListSelectedTracksRequest,
     deadline: Instant,
 ) -> Result<v1::ListSelectedTracksResponse, ApiError> {
+    let selection = &listing.selection;
     let (size, after) = page(asked.page_size, &asked.page_token)?;
     let wanted = clean(&asked.artist);
     let folded = fold(&wanted);
-    let is_exact = selection.carriers.iter().any(|carrier| carrier.artist == wanted);
-    let homes = selection.homes().await;
+    let is_exact = !wanted.is_empty() && selection.carriers.iter().any(|carrier| carrier.artist == wanted);
     let mut tracks = Vec::new();
     let mut has_more = false;
-    for (track, homes) in homes.range::<str, _>((after, Bound::Unbounded)) {
+    for (track, homes) in listing.tracks_after(after).await {
         checkpoint().await;
+        let homes = homes.map(|home| home.map(|at| &selection.carriers[at]));
         let is_wanted = |carrier: &&Carrier| {
             wanted.is_empty() || if is_exact { carrier.artist == wanted } else { fold(&carrier.artist) == folded }
         };

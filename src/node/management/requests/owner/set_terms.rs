@@ -33,6 +33,9 @@ pub async fn set_terms(
     if request.terms.is_some_and(|terms| terms.credit_limit_micros.is_some()) {
         management.require_level(feature::ACCOUNTS, "credit limits among the terms")?;
     }
+    if request.terms.is_some_and(|terms| terms.max_opt_in_tracks() > feature::FORMER_OPT_IN_TRACKS_MAX) {
+        management.require_level(feature::LARGE_OPT_INS, "terms that allow more than 100,000 opted-in tracks")?;
+    }
     let target = Target { author: by, ..Target::of(&name) };
     for _ in 0..TERMS_TRIES {
         let before = match &*name {

@@ -1,0 +1,183 @@
+"""Measures the largest things that a cluster handles, while slates go on.
+
+- `register` and `opt-in` each load a catalogue into a new node, and then one with ten times the tracks into another.
+  Neither the time nor the peak memory may grow more than twelve times.
+- `move` fills one shard with more than a gigabyte, and moves a replica of it to another node.
+
+The exit code is 1 if a figure misses its target. It needs Linux and 20 GB of memory. Install `./src/client/python`,
+numpy and scipy with pip, then run `python tests/bench/large.py PROGRAM`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import base64
+import json
+import os
+import random
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import contextmanager
+from datetime import timedelta
+from pathlib import Path
+
+import numpy as np
+from allocation import PRICE, missed, set_limit, show
+from delivery import cluster
+from register import write_tracks
+from scale import read_metrics
+from soak import cpu_s, node
+
+from andante import Client, last_report
+
+GROWTH_MAX = 12
+SLATES_PER_S, SLATE_DEADLINE_S = 50, 1
+TRACKS_PER_ARTIST = 20
+# These tracks have random titles and artists of this many bytes, which no snapshot can compress by much.
+LONG_TRACKS, LONG_TEXT_BYTES = 1_100_000, 480
+# The size of a shard includes a change after this time.
+SIZE_KNOWN_S = 45
+MOVE_METRICS = {"memory": "andante_process_resident_memory_bytes", "received": "andante_snapshot_received_bytes_total"}
+
+
+def run(program: Path, address: str, *words: str) -> tuple[bytes, int]:
+    """Runs a command, and returns its output and the peak of its memory."""
+    with subprocess.Popen([program, *words, "--json", f"--addr={address}"], stdout=subprocess.PIPE) as process:
+        assert process.stdout
+        output = process.stdout.read()
+        _, status, usage = os.wait4(process.pid, 0)
+    if status:
+        sys.exit(f"`{' '.join(words)}` failed: {output[-2_000:].decode()}")
+    return output, usage.ru_maxrss << 10
+
+
+def memory(pid: int, field: str) -> int:
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    return int(status[field].split()[0]) << 10
+
+
+@contextmanager
+def slates(addresses: list[str]) -> Iterator[None]:
+    """Asks for slates and reports their plays until the block ends, and then shows how they fared."""
+    stop, latencies_ms, errors = threading.Event(), [], []
+    relevances = {f"other-{number}": 1.0 for number in range(49)} | {"promoted": 0.99}
+
+    def ask(client: Client) -> None:
+        while not stop.wait(1 / SLATES_PER_S):
+            begun = time.monotonic()
+            who = {"listener_id": f"listener-{begun}", "surface": "radio", "market": "SE"}
+            slate = client.build_slate(relevances, 10, deadline_s=SLATE_DEADLINE_S, **who)
+            latencies_ms.append(1_000 * (time.monotonic() - begun))
+            errors.extend([slate.error] if slate.error else [])
+            if slate.placements:
+                client.report([last_report(placement, 187_000) for placement in slate.placements.values()])
+
+    with Client(addresses) as client:
+        settings = {"owner": "payer", "track_ids": ["promoted"], "price": PRICE, "budget": 10**6}
+        client.create_campaign(name="paid", end=timedelta(days=1), **settings)
+        thread = threading.Thread(target=ask, args=[client])
+        thread.start()
+        try:
+            yield
+            is_alive = thread.is_alive()
+        finally:
+            stop.set()
+            thread.join()
+    times = f"99 % within {np.percentile(latencies_ms, 99):.0f} ms, longest {max(latencies_ms):.0f} ms"
+    show("  slates meanwhile", f"{len(errors)} of {len(latencies_ms)} failed, {times}", is_alive and not errors)
+
+
+def load(program: Path, part: str, count: int) -> dict[str, float]:
+    """Loads a catalogue into a new node."""
+    with tempfile.TemporaryDirectory() as folder, node(program, Path(folder, "data"), 16, {}) as (pid, address):
+        file = Path(folder, "tracks.csv")
+        if part == "register":
+            write_tracks(file, count)
+            command = ["track", "import", str(file)]
+        else:
+            rows = (f"track-{number:016},Artist {number // TRACKS_PER_ARTIST}\n" for number in range(count))
+            file.write_text("track_id,artist\n" + "".join(rows))
+            set_limit(program, address, 0.01)
+            command = ["opt-in", "set", str(file), "--owner=label"]
+        empty = memory(pid, "VmRSS")
+        print(f"{part} with {count:,} tracks")
+        with slates([address]):
+            begun = time.monotonic()
+            _, command_bytes = run(program, address, *command)
+            figures = {"seconds": time.monotonic() - begun, "CPU seconds of the node": cpu_s(pid)}
+            figures |= {"peak MB of the node": (memory(pid, "VmHWM") - empty) / 1e6}
+            figures |= {"peak MB of the command": command_bytes / 1e6}
+            if part == "opt-in":
+                begun = time.monotonic()
+                listed, _ = run(program, address, "opt-in", "show", "--owner=label", "--by=track")
+                figures["seconds to list them"] = time.monotonic() - begun
+        # Parsing would have held up the thread that asks for slates.
+        assert part != "opt-in" or len(json.loads(listed)["tracks"]) == count
+    print("  " + ", ".join(f"{name} {figure:.1f}" for name, figure in figures.items()))
+    return figures
+
+
+def grow(program: Path, part: str, count: int) -> None:
+    small, large = load(program, part, count // 10), load(program, part, count)
+    for name in small:
+        show(f"growth of the {name}", f"{large[name] / small[name]:.1f}", large[name] <= GROWTH_MAX * small[name])
+
+
+def move(program: Path, port: int) -> None:
+    draw = random.Random(1)
+
+    def text() -> str:
+        return base64.b64encode(draw.randbytes(LONG_TEXT_BYTES * 3 // 4), b"ab").decode()
+
+    with tempfile.TemporaryDirectory() as folder, cluster(program, port, 4, shards=1) as addresses:
+        file = Path(folder, "tracks.csv")
+        with file.open("w") as rows:
+            rows.write("track_id,title,artist\n")
+            rows.writelines(f"track-{number:016},{text()},{text()}\n" for number in range(LONG_TRACKS))
+        run(program, addresses[0], "track", "import", str(file))
+        with slates(addresses):
+            time.sleep(SIZE_KNOWN_S)
+            (shard,) = json.loads(run(program, addresses[0], "cluster", "shards")[0])
+            (outsider,) = {1, 2, 3, 4} - set(shard["target"])
+            words = ["cluster", "move", "0", f"--from={shard['leader']}", f"--to={outsider}", "--wait"]
+            readings, begun = [], time.monotonic()
+            with ThreadPoolExecutor() as threads:
+                moving = threads.submit(run, program, addresses[0], *words)
+                while not readings or not wait([moving], timeout=1).done:
+                    readings.append([read_metrics(address, MOVE_METRICS) for address in addresses])
+            moving.result()
+            size = shard["load"]["bytes"]
+            show(
+                f"moving the leader's replica of {size / 1e9:.2f} GB", f"{time.monotonic() - begun:.0f} s", size >= 1e9
+            )
+            for of_node in zip(*readings, strict=True):
+                first, peak = of_node[0]["memory"], max(one["memory"] for one in of_node)
+                received = of_node[-1]["received"] - of_node[0]["received"]
+                print(
+                    f"  a node received {received / 1e9:.2f} GB. Its memory went from {first / 1e9:.1f} to {peak / 1e9:.1f} GB"
+                )
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("program", type=lambda path: Path(path).resolve(), help="the path of the program `andante`")
+    parts = ["register", "opt-in", "move"]
+    parser.add_argument("--parts", nargs="+", choices=parts, default=parts, help="default: all")
+    parser.add_argument("--registered", type=int, default=22_000_000, help="the larger register (default: 22000000)")
+    parser.add_argument("--port", type=int, default=27_400, help="the first of twelve free ports (default: 27400)")
+    args = parser.parse_args()
+    for part in args.parts:
+        if part == "move":
+            move(args.program, args.port)
+        else:
+            grow(args.program, part, args.registered if part == "register" else 1_000_000)
+    return int(bool(missed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
