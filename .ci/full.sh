@@ -29,6 +29,23 @@ step_all_real_faults() {
     "$target/checked/andante-chaos" real --program "$target/release/andante" --out "$target/chaos-real" --seeds 1..7 --jobs 3
 }
 
+step_large_clusters() {
+    local driver=$target/checked/andante-chaos out=$target/chaos-real/twelve plan released=()
+    for plan in chaos/plans/large/*.json; do
+        "$driver" sim --plan "$plan" --seeds 1..2 --out "$target/chaos-failures" --wall-limit-s 7200
+    done
+    local packed=../shared/released/andante-530ba2b-$(uname -m).xz
+    if [ -f "$packed" ]; then
+        xz -dc "$packed" >"$target/andante-released" && chmod +x "$target/andante-released"
+        released=(--upgrade-from "$target/andante-released")
+    else
+        echo "SKIPPED the upgrade of twelve nodes: $packed is missing"
+    fi
+    local play=("$driver" real --program "$target/release/andante" --nodes 12 --out "$out")
+    "${play[@]}" --seeds 1..2 "${released[@]}" --faults zone --seconds 1
+    "${play[@]}" --seeds 2..3
+}
+
 # These are the timed tests, the build without syncs, and the repetitions of other tests.
 step_ignored_tests() {
     ANDANTE_PROGRAM=$target/release/andante second_step -- --ignored --test-threads 1

@@ -369,8 +369,9 @@ mod tests {
     #[test]
     fn the_checked_in_plans_are_valid() {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("plans");
-        let files: Vec<_> =
-            std::fs::read_dir(folder).expect("plans").map(|file| file.expect("listed").path()).collect();
+        let entries =
+            [folder.join("large"), folder].into_iter().flat_map(|folder| std::fs::read_dir(folder).expect("plans"));
+        let files: Vec<_> = entries.map(|entry| entry.expect("listed").path()).filter(|path| path.is_file()).collect();
         assert!(!files.is_empty());
         for file in files {
             let plan = Plan::read(&file).expect("a plan");

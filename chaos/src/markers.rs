@@ -119,6 +119,8 @@ pub const ALL: &[(&str, &str)] = &[
     ("capped-token-without-replica", "a serve-only node issued its own token of a campaign with a frequency cap"),
     ("silent-placement-counted-for-cap", "unreported placements of closed allowances kept a campaign out of a slate"),
     ("runner-up-placed-without-replica", "a node without the replica gave a used-up campaign's place to the next one"),
+    ("idle-calls-counted", "the calls of an idle cluster were counted while a node lacked the replica of a shard"),
+    ("busy-calls-counted", "the calls of a cluster with load and without faults were counted"),
     ("listener-cost-compared", "a node's meter agreed with at least ten slates that the node had returned"),
     ("opt-in-played", "the token of an opt-in counted as a play"),
     ("serve-only-node-placed", "a serve-only node answered a claim with a placement"),

@@ -22,7 +22,7 @@ pub const ZONES: u32 = 3;
 pub struct Plan {
     /// Draws everything that is not written here: latencies, what clients do, what nodes draw.
     pub seed: u64,
-    /// Nodes, 1 to 7.
+    /// Nodes, 1 to 40. A seed draws up to 7.
     pub nodes: u32,
     /// Whether there is also a serve-only node. Its position among the hosts follows those of the clients.
     #[serde(default)]
@@ -30,7 +30,7 @@ pub struct Plan {
     /// If this is set, the nodes begin at the previous feature level.
     #[serde(default)]
     pub upgrade: Option<Upgrade>,
-    /// Shards, 1 to 16.
+    /// Shards, 1 to 64. A seed draws up to 16.
     pub shards: u32,
     /// Of all nodes.
     pub settings: Settings,

@@ -16,8 +16,8 @@ use crate::{
 /// # Errors
 /// The error names the first field that is wrong.
 pub fn plan(plan: &Plan) -> anyhow::Result<()> {
-    within("nodes", plan.nodes, 1..=7)?;
-    within("shards", plan.shards, 1..=16)?;
+    within("nodes", plan.nodes, 1..=40)?;
+    within("shards", plan.shards, 1..=64)?;
     for (field, (shortest, longest)) in
         [("latency_ms", plan.latency_ms), ("sync_micros", plan.sync_micros), ("blocking_micros", plan.blocking_micros)]
     {

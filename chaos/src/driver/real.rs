@@ -18,9 +18,13 @@ use super::{
     output::{Output, table},
     seeds::Seeds,
 };
-use crate::real::{self, Flow, Setup, machine, schedule::Kind, verdict::Verdict};
+use crate::real::{
+    self, Flow, Setup, machine,
+    schedule::{Kind, Layout},
+    verdict::Verdict,
+};
 
-/// Starts three or five nodes of the real program, each in a network namespace with a disk of its own. Injects faults
+/// Starts a cluster of the real program, each in a network namespace with a disk of its own. Injects faults
 /// while shards are moved, judges money and availability from outside, and writes a timeline for each seed.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -30,6 +34,12 @@ pub(super) struct Args {
     /// The program of the nodes, such as target/release/andante.
     #[arg(long, value_name = "FILE")]
     program: PathBuf,
+    /// Use this many nodes with three replicas. Otherwise the seed chooses three or five nodes.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(3..=24))]
+    nodes: Option<u16>,
+    /// Form the cluster with this earlier program, and upgrade one node after the other before the faults.
+    #[arg(long, value_name = "FILE")]
+    upgrade_from: Option<PathBuf>,
     /// Begin no more faults after this many seconds of a run.
     #[arg(long, value_name = "S", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
@@ -65,13 +75,15 @@ pub(super) struct Args {
 impl Args {
     /// The arguments that repeat the run of one seed.
     fn of_seed(&self, seed: u64) -> Vec<String> {
-        let Self { program, seconds, settle_s, deadline_s, faults, flow, mutant, .. } = self;
+        let Self { program, seconds, settle_s, deadline_s, faults, flow, mutant, nodes, upgrade_from, .. } = self;
         let numbers =
             format!("--seeds {seed}..{} --seconds {seconds} --settle-s {settle_s} --deadline-s {deadline_s}", seed + 1);
         let mut words: Vec<String> = vec!["real".into(), "--program".into(), program.display().to_string()];
         words.extend(numbers.split(' ').map(Into::into));
         words.extend(faults.iter().map(|kind| format!("--faults={kind}")));
         words.extend(flow.iter().map(|flow| format!("--flow={flow}")));
+        words.extend(nodes.iter().map(|nodes| format!("--nodes={nodes}")));
+        words.extend(upgrade_from.iter().map(|file| format!("--upgrade-from={}", file.display())));
         words.extend(mutant.iter().map(|id| format!("--mutant={id}")));
         words
     }
@@ -110,6 +122,9 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     if !args.program.is_file() {
         return Err(Failure::usage(format!("--program: {} is not a file", args.program.display())).into());
     }
+    if let Some(file) = args.upgrade_from.as_ref().filter(|file| !file.is_file()) {
+        return Err(Failure::usage(format!("--upgrade-from: {} is not a file", file.display())).into());
+    }
     if let Some(isolated) = args.play_isolated {
         output.result(&play_here(&args, isolated).await?, |_| String::new())?;
         return Ok(0);
@@ -136,6 +151,8 @@ async fn play_here(args: &Args, isolated: bool) -> anyhow::Result<Verdict> {
     let seconds = Duration::from_secs;
     let setup = Setup {
         seed,
+        layout: args.nodes.map_or(Layout::of(seed), |nodes| Layout { nodes: nodes.into(), replicas: 3 }),
+        upgrade_from: args.upgrade_from.as_ref().map(std::path::absolute).transpose()?,
         flow: args.flow.unwrap_or(Flow::of(seed)),
         program: std::path::absolute(&args.program)?,
         mutant: args.mutant.clone(),

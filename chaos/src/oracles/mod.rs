@@ -2,6 +2,7 @@
 
 mod backups;
 mod balancer;
+mod calls;
 mod caps;
 mod claims;
 mod credit;
@@ -201,6 +202,7 @@ fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(replies::Replies::new(plan, markers.clone())),
         Box::new(placements::Placements::new(plan)),
         Box::new(holders::Holders::new(plan, markers.clone())),
+        Box::new(calls::Calls::new(markers.clone())),
         Box::new(caps::Caps::new(plan, markers.clone())),
         Box::new(listed_caps::ListedCaps::new(markers.clone())),
         Box::new(places::Places::new(markers.clone())),

@@ -29,7 +29,7 @@ use self::{
     operator::Operator,
     patience::{PATIENCE, until},
     probes::Probes,
-    schedule::{Fault, Kind, Layout},
+    schedule::{Fault, Kind},
     verdict::{Period, Verdict},
 };
 pub use self::{
@@ -55,7 +55,7 @@ pub async fn run(setup: &Setup) -> anyhow::Result<Verdict> {
 
 async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
     let seed = setup.seed;
-    let layout = Layout::of(setup.seed);
+    let layout = setup.layout;
     let impossible: Vec<_> = machine.impossible().into_iter().filter(|(kind, _)| setup.kinds.contains(kind)).collect();
     let left_out: Vec<String> = impossible
         .iter()
@@ -87,6 +87,13 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         forgotten: vec![],
         broken: vec![],
     };
+    tokio::select! {
+        () = course.upgrade_and_rebalance(&mut nodes, &probes) => {}
+        () = probes.run() => {}
+    }
+    if let Load::Recommended(load) = &load {
+        load.send_histories();
+    }
     tokio::select! {
         result = course.follow_schedule(&mut nodes, kinds) => result?,
         () = probes.run() => {}
@@ -163,15 +170,59 @@ struct Course<'a> {
     /// When the load began.
     zero: Instant,
     periods: Vec<Period>,
-    /// The episodes in which the cluster forgot the serve-only node, each until that node was back.
+    /// The times in which the serve-only node was restarted, for an upgrade or because the cluster had forgotten it.
     forgotten: Vec<Range<Instant>>,
     broken: Vec<String>,
 }
 
 impl Course<'_> {
-    async fn follow_schedule(&mut self, nodes: &mut Nodes<'_>, kinds: Vec<Kind>) -> anyhow::Result<()> {
+    /// Does what an operator does before the faults. No request may fail meanwhile, except on a node that is restarting.
+    async fn upgrade_and_rebalance(&mut self, nodes: &mut Nodes<'_>, probes: &Probes) {
+        if let Err(error) = self.operator.rebalance().await {
+            self.broken.push(format!("balancing: {error:#}"));
+        }
+        if self.setup.upgrade_from.is_none() {
+            return;
+        }
+        sleep(self.setup.settle).await;
+        for node in 0..self.setup.hosts() {
+            let begun = Instant::now();
+            if let Err(error) = self.upgrade_next(nodes, node).await {
+                return self.broken.push(format!("upgrade: node {}: {error:#}", node + 1));
+            }
+            // A request that began just before the signal may still have been on its way.
+            let restart = begun - self.setup.deadline..Instant::now();
+            if self.setup.serve_only() == Some(node) {
+                self.forgotten.push(restart);
+            } else {
+                probes.excuse(node, &[restart]);
+            }
+        }
+        if let Err(error) = self.operator.until_upgraded().await {
+            self.broken.push(format!("upgrade: {error:#}"));
+        }
+        // The new level reaches every node in this time, and requests are judged at that level too.
         sleep(WARM_UP).await;
-        for episode in schedule::episodes(self.setup.seed, kinds) {
+    }
+
+    async fn upgrade_next(&mut self, nodes: &mut Nodes<'_>, node: usize) -> anyhow::Result<()> {
+        let is_serve_only = self.setup.serve_only() == Some(node);
+        let may_stop = async || {
+            ensure!(is_serve_only || self.operator.can_stop(node).await, "can-stop did not allow it");
+            Ok(())
+        };
+        until(may_stop).await?;
+        nodes.upgrade_next().await?;
+        let config = ClientConfig { addresses: vec![nodes.address(node)], ..self.operator.config.clone() };
+        let probe = Probes::new(&config)?;
+        until(async || probe.score(0).await.map_err(anyhow::Error::msg)).await?;
+        self.operator.until_healthy().await
+    }
+
+    async fn follow_schedule(&mut self, nodes: &mut Nodes<'_>, kinds: Vec<Kind>) -> anyhow::Result<()> {
+        let first_begun = Instant::now();
+        sleep(WARM_UP).await;
+        for episode in schedule::episodes(self.setup.seed, self.setup.layout, kinds) {
             self.end_period(&[], None, None);
             let begun = Instant::now();
             let times_forgotten = nodes.times_forgotten;
@@ -203,7 +254,7 @@ impl Course<'_> {
                 self.forgotten.push(begun..Instant::now());
             }
             sleep(episode.pause).await;
-            if self.zero.elapsed() >= self.setup.length {
+            if first_begun.elapsed() >= self.setup.length {
                 sleep(self.setup.settle).await;
                 break;
             }

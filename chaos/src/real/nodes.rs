@@ -6,12 +6,13 @@ use std::{
     process::{ExitStatus, Stdio},
 };
 
-use anyhow::Context as _;
-use tokio::process::Child;
+use anyhow::{Context as _, ensure};
+use tokio::{process::Child, time::timeout};
 
 use super::{
     machine::{Machine, signal},
-    schedule::{Fault, Kind, Layout, zone_of},
+    patience::PATIENCE,
+    schedule::{Fault, Kind, zone_of},
     setup::{SHARDS, Setup},
 };
 
@@ -26,6 +27,8 @@ pub(super) struct Nodes<'a> {
     setup: &'a Setup,
     machine: &'a Machine,
     processes: Vec<Option<Child>>,
+    /// How many of the first nodes have been upgraded, if the run begins with an earlier program.
+    upgraded: usize,
     /// The token with which the other nodes join the first one.
     pub(super) join_token: String,
     /// How often the serve-only node has ended because the cluster had forgotten it.
@@ -37,7 +40,15 @@ pub(super) struct Nodes<'a> {
 impl<'a> Nodes<'a> {
     pub(super) fn new(setup: &'a Setup, machine: &'a Machine) -> Self {
         let processes = (0..setup.hosts()).map(|_| None).collect();
-        Self { setup, machine, processes, join_token: String::new(), times_forgotten: 0, earlier_log_bytes: 0 }
+        Self {
+            setup,
+            machine,
+            processes,
+            upgraded: 0,
+            join_token: String::new(),
+            times_forgotten: 0,
+            earlier_log_bytes: 0,
+        }
     }
 
     /// A node's address for clients.
@@ -47,7 +58,7 @@ impl<'a> Nodes<'a> {
 
     /// The addresses of the nodes that can hold shards.
     pub(super) fn addresses(&self) -> Vec<String> {
-        (0..Layout::of(self.setup.seed).nodes).map(|node| self.address(node)).collect()
+        (0..self.setup.layout.nodes).map(|node| self.address(node)).collect()
     }
 
     fn log(&self, node: usize) -> PathBuf {
@@ -61,7 +72,8 @@ impl<'a> Nodes<'a> {
 
     /// Starts a node, without waiting until it is ready.
     pub(super) fn start(&mut self, node: usize) -> anyhow::Result<()> {
-        let Setup { program, deadline, mutant, .. } = self.setup;
+        let Setup { program, upgrade_from, deadline, mutant, .. } = self.setup;
+        let program = upgrade_from.as_ref().filter(|_| node >= self.upgraded).unwrap_or(program);
         let machine = self.machine;
         let log = OpenOptions::new().create(true).append(true).open(self.log(node))?;
         let mut command = machine.command(node, program);
@@ -86,6 +98,18 @@ impl<'a> Nodes<'a> {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         self.processes[node] = Some(command.spawn().with_context(|| format!("{} cannot start", program.display()))?);
         Ok(())
+    }
+
+    /// Stops the first node that has the earlier program in good order, and starts it with the new one.
+    pub(super) async fn upgrade_next(&mut self) -> anyhow::Result<()> {
+        let node = self.upgraded;
+        self.signal(node, "TERM").await?;
+        if let Some(mut process) = self.processes[node].take() {
+            let status = timeout(PATIENCE, process.wait()).await.context("it did not stop")??;
+            ensure!(status.success(), "it stopped with {status}");
+        }
+        self.upgraded += 1;
+        self.start(node)
     }
 
     /// Makes the faults begin.

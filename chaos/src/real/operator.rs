@@ -2,11 +2,13 @@
 //! waiting until the cluster is healthy.
 
 use std::{
+    collections::BTreeSet,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
 use andante_api::v1::{self, ClusterHealth, OperationKind, OperationState};
+use andante_base::feature::FEATURE_LEVEL;
 use andante_client::{Authority, Client, ClientConfig};
 use andante_status::why_not_stop;
 use andante_tools::verify::workload;
@@ -81,8 +83,34 @@ impl Operator {
             until(async || operator.carry_out(spec.clone()).await).await?;
             operator.until_healthy().await?;
         }
-        until(async || operator.balance_towards(None).await).await?;
         Ok(operator)
+    }
+
+    /// Spreads the shards over the nodes, and then turns automatic balancing on.
+    pub(super) async fn rebalance(&self) -> anyhow::Result<()> {
+        let spec = v1::OperationSpec { kind: OperationKind::Rebalance.into(), moves_at_once: 4, ..Default::default() };
+        until(async || {
+            let status = self.client.cluster_status().await?;
+            let holders = status.nodes.iter().filter(|node| !node.serve_only).count();
+            let replicas = Vec::from_iter(status.shards.iter().flat_map(|shard| &shard.target));
+            if BTreeSet::from_iter(&replicas).len() == holders.min(replicas.len()) {
+                return Ok(());
+            }
+            self.carry_out(spec.clone()).await?;
+            Err(anyhow!("some nodes have no replica after a rebalance"))
+        })
+        .await?;
+        until(async || self.balance_towards(None).await).await
+    }
+
+    /// Waits until the cluster uses the feature level of this program.
+    pub(super) async fn until_upgraded(&self) -> anyhow::Result<()> {
+        until(async || {
+            let level = self.client.cluster_status().await?.feature_level;
+            anyhow::ensure!(level == FEATURE_LEVEL, "the cluster still uses feature level {level}");
+            Ok(())
+        })
+        .await
     }
 
     /// Waits until every node answers, every shard has a leader and all its replicas, and any zone may be lost.

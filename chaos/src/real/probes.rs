@@ -33,11 +33,16 @@ impl Probes {
         join_all((0..self.clients.len()).map(|node| self.ask(node))).await;
     }
 
+    /// Asks a node for one score.
+    pub(super) async fn score(&self, node: usize) -> Result<(), String> {
+        workload::score(&self.clients[node], workload::request(0..CAMPAIGNS, 0)).await.map(drop)
+    }
+
     async fn ask(&self, node: usize) {
         loop {
             sleep(PAUSE).await;
             let begun = Instant::now();
-            let result = workload::score(&self.clients[node], workload::request(0..CAMPAIGNS, 0)).await;
+            let result = self.score(node).await;
             let score_latency = result.is_ok().then(|| begun.elapsed());
             let failure = result.err().map(|why| format!("node {}: {why}", node + 1));
             let play = Play { begun, ended: Instant::now(), score_latency, billed: 0, empty: false, failure };

@@ -153,9 +153,8 @@ pub struct Episode {
 }
 
 /// An endless schedule. It uses each kind of fault once before it repeats any.
-pub fn episodes(seed: u64, kinds: Vec<Kind>) -> impl Iterator<Item = Episode> {
+pub fn episodes(seed: u64, layout: Layout, kinds: Vec<Kind>) -> impl Iterator<Item = Episode> {
     let dice = Dice::new(seed, "real faults");
-    let layout = Layout::of(seed);
     let mut deck = Vec::new();
     std::iter::repeat_with(move || {
         let mut nodes = dice.several(&(0..layout.nodes).collect::<Vec<_>>(), layout.nodes);
@@ -199,7 +198,8 @@ mod tests {
     #[test]
     fn a_schedule_repeats_uses_every_kind_and_leaves_each_shard_its_majority() {
         for seed in 0..30 {
-            let draw = || episodes(seed, Kind::value_variants().to_vec()).take(14).collect::<Vec<_>>();
+            let draw =
+                || episodes(seed, Layout::of(seed), Kind::value_variants().to_vec()).take(14).collect::<Vec<_>>();
             assert_eq!(draw(), draw());
             let kinds: BTreeSet<Kind> = draw().iter().flat_map(|episode| &episode.faults).map(|f| f.kind).collect();
             assert_eq!(kinds.len(), 14);

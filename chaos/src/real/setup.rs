@@ -37,10 +37,14 @@ impl fmt::Display for Flow {
 pub struct Setup {
     /// The seed of the schedule.
     pub seed: u64,
+    /// The size of the cluster.
+    pub layout: Layout,
     /// How the cluster is set up and used.
     pub flow: Flow,
     /// The program of the nodes.
     pub program: PathBuf,
+    /// The earlier program with which the nodes begin, if they are upgraded before the faults.
+    pub upgrade_from: Option<PathBuf>,
     /// The seeded bug that the nodes run with.
     pub mutant: Option<String>,
     /// The kinds of faults to draw from.
@@ -62,11 +66,11 @@ pub struct Setup {
 impl Setup {
     /// The number of the serve-only node, if the run has one. It comes after the nodes of the layout.
     pub(super) fn serve_only(&self) -> Option<usize> {
-        (self.flow == Flow::Recommended).then_some(Layout::of(self.seed).nodes)
+        (self.flow == Flow::Recommended).then_some(self.layout.nodes)
     }
 
     /// The number of all nodes.
     pub(super) fn hosts(&self) -> usize {
-        Layout::of(self.seed).nodes + usize::from(self.serve_only().is_some())
+        self.layout.nodes + usize::from(self.serve_only().is_some())
     }
 }

@@ -86,10 +86,14 @@ impl Recommended {
         tasks.spawn(load.clone().use_serve_only());
         tasks.spawn(load.clone().spend_small_budgets());
         tasks.spawn(load.clone().ask_beyond_caps(settle));
-        tasks.spawn(load.clone().return_with_histories());
         tasks.spawn(load.clone().keep_paying());
         *load.tasks.lock() = tasks;
         Ok(load)
+    }
+
+    /// Adds the listeners who return with a history. Every node must be able to use one.
+    pub(super) fn send_histories(self: &Arc<Self>) {
+        self.tasks.lock().spawn(self.clone().return_with_histories());
     }
 
     pub(super) fn played(&self) -> Played {
