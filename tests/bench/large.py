@@ -158,9 +158,8 @@ def move(program: Path, port: int) -> None:
             for of_node in zip(*readings, strict=True):
                 first, peak = of_node[0]["memory"], max(one["memory"] for one in of_node)
                 received = of_node[-1]["received"] - of_node[0]["received"]
-                print(
-                    f"  a node received {received / 1e9:.2f} GB. Its memory went from {first / 1e9:.1f} to {peak / 1e9:.1f} GB"
-                )
+                memory_gb = f"{first / 1e9:.1f} GB, and at most {peak / 1e9:.1f} GB"
+                print(f"  a node received {received / 1e9:.2f} GB. Its memory was {memory_gb}")
 
 
 def main() -> int:

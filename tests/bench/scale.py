@@ -61,6 +61,8 @@ class Shape:
     campaigns: int = 800
     # Whether the cluster also gets the same load for each node as the others.
     has_equal_load: bool = False
+    # Whether it only shows the model what shards or campaigns cost.
+    is_only_for_model: bool = False
 
 
 SHAPES = {
@@ -68,8 +70,8 @@ SHAPES = {
     "6": Shape(6),
     "12": Shape(12, has_equal_load=True),
     "24": Shape(24, serve_only=12),
-    "shards": Shape(6, serve_only=3, shards=48),
-    "campaigns": Shape(9, serve_only=3, campaigns=3_200),
+    "shards": Shape(6, serve_only=3, shards=48, is_only_for_model=True),
+    "campaigns": Shape(9, serve_only=3, campaigns=3_200, is_only_for_model=True),
 }
 
 
@@ -240,6 +242,8 @@ async def measure_cluster(program: Path, port: int, shape: Shape) -> list[Sample
             await playing
 
         await under_load(RATE, WARM_UP_S)
+        if shape.is_only_for_model:
+            return samples
         small = {f"small-{one}": [f"small-{one}"] for one in range(SMALL_BUDGETS)}
         await book(clients[0], small, SMALL_PLAYS, end=timedelta(seconds=MEASURED_S))
         await ranker.keep_playing(RATE, MEASURED_S + 1)

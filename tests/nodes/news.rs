@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use andante_api::v1::{self, OwnerTerms, TrackUpdate, server_service_client::ServerServiceClient};
 use andante_base::{access::AccessToken, metrics::PeerCall, settings::Settings};
-use andante_campaign::{proto::State, token::campaign_key, version::Version};
+use andante_campaign::{
+    proto::{Spec, State},
+    token::{campaign_key, track_key},
+    version::Version,
+};
 use andante_client::{Client, ClientConfig};
 use andante_cluster::ShardId;
 use andante_testkit::{
@@ -106,15 +110,14 @@ async fn a_leader_bars_a_track_within_a_second_although_it_has_no_replica_of_the
     trio.until("the shards have spread", is_done).await;
 
     let leader = trio.node(trio.leader("a").expect("a leader"));
-    let is_elsewhere =
-        |id: &String| !leader.host().has_replica(leader.host().shard_of(andante_campaign::token::track_key(id)));
+    let is_elsewhere = |id: &String| !leader.host().has_replica(leader.host().shard_of(track_key(id)));
     let track_id = (0..100).map(|number| format!("t{number}")).find(is_elsewhere).expect("it lacks some shards");
     let put = async |eligible: bool| {
         let tracks = vec![TrackUpdate { track_id: track_id.clone(), eligible: Some(eligible), ..Default::default() }];
         client.put_tracks(v1::PutTracksRequest { tracks, dry_run: false }).await.expect("puts");
     };
     put(true).await;
-    let promoting = andante_campaign::proto::Spec { tracks: vec![track_id.clone()], ..spec("a") };
+    let promoting = Spec { tracks: vec![track_id.clone()], ..spec("a") };
     leader.campaigns().create("a", promoting, trio.deadline()).await.expect("creates");
     sleep(Duration::from_secs(3)).await;
     let reads = leader.metrics().peer.count(PeerCall::Read);
@@ -150,4 +153,28 @@ async fn a_starting_node_refuses_an_unknown_access_token_only_after_it_has_caugh
         }
     };
     timeout(PATIENCE, refused).await.expect("the node catches up");
+}
+
+#[tokio::test(start_paused = true)]
+async fn bursts_of_slates_for_a_new_campaign_get_as_many_placements_without_the_replica_as_on_the_leader() {
+    let (trio, _api, outsider) = with_outsider().await;
+    let mut placed = [0, 0];
+    for number in 0..12 {
+        let name = format!("burst-{number}");
+        let plain = spec(&name);
+        let budget_micros = 25_000 * plain.price_micros;
+        let two_hours = Spec { budget_micros, end_ms: plain.start_ms + 7_200_000, hold_ms: 2_700_000, ..plain };
+        trio.node(0).campaigns().create(&name, two_hours, trio.deadline()).await.expect("creates");
+        let node = if number % 2 == 0 { trio.leader(&name).expect("a leader") } else { outsider };
+        for requests in [12, 50] {
+            for _ in 0..requests {
+                let reply = trio.node(node).router().score(&request(&name, 1), trio.deadline()).await;
+                placed[number % 2] += reply.placements.len();
+                sleep(Duration::from_millis(30)).await;
+            }
+            sleep(Duration::from_millis(10_130)).await;
+        }
+    }
+    let [on_leader, on_outsider] = placed;
+    assert!(on_leader > 100 && 10 * on_outsider >= 8 * on_leader, "{placed:?}");
 }

@@ -242,7 +242,7 @@ impl Cell {
         if settings.revision != before.settings.revision && self.was_used() {
             // The weights and the refusals date from the old settings.
             self.inbox().publish_guidance(&Guidance::default());
-            self.schedule().end_quiet();
+            self.schedule().outdate_answer();
         }
         let is_recall = settings.recalled_below > before.settings.recalled_below;
         if is_recall && self.state() == HolderState::Running && !self.shard.hosts_actors() {

@@ -4,7 +4,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use andante_campaign::{
-    controller::schedule::{BUSY_INTERVAL_MAX_MS, Backlog, Cadence, Moment, Outlook, Quiet, step_threshold},
+    controller::schedule::{
+        BUSY_INTERVAL_MAX_MS, Backlog, CALL_EVERY_MS, Cadence, Moment, Outlook, Quiet, step_threshold,
+    },
     goal::GoalKind,
     pacing::StepInput,
     proto::Grant,
@@ -85,6 +87,12 @@ impl<'a> Schedule<'a> {
         }
     }
 
+    /// Like [`Schedule::end_quiet`], for weights that date from earlier settings. The report then waits for no regular call.
+    pub(super) fn outdate_answer(self) {
+        self.state().quiet_ms.store(0, Ordering::Relaxed);
+        self.end_quiet();
+    }
+
     fn quiet(self) -> Quiet {
         let State { quiet_ms, quiet_opportunities, is_requested, .. } = self.state();
         if is_requested.load(Ordering::Relaxed) {
@@ -113,8 +121,7 @@ impl<'a> Schedule<'a> {
 
     /// The same on a follower that makes its next regular call to the leader at this monotonic time.
     pub fn poll_report(self, reason: WakeReason, at: Moment, call_ms: u64) -> bool {
-        let flight_ms = self.0.view().settings.flight_ms();
-        self.poll_by(reason, at, |outlook, backlog| outlook.report_ms(at, backlog, flight_ms, call_ms))
+        self.poll_by(reason, at, |outlook, backlog| outlook.report_ms(at, backlog, call_ms))
     }
 
     fn poll_by(self, reason: WakeReason, at: Moment, due_ms: impl FnOnce(Outlook, Backlog) -> u64) -> bool {
@@ -247,6 +254,7 @@ impl<'a> Schedule<'a> {
                 && !follower.relies_on_leader()
                 && follower.may_hold(monotonic_ms),
             quiet: self.quiet(),
+            is_steady: self.state().quiet_ms.load(Ordering::Relaxed) >= CALL_EVERY_MS,
             misses_tokens: follower.misses_tokens(),
             is_recalled: cell.tokens().has_recalled_shrinks(),
         }

@@ -21,8 +21,6 @@ const STEPS_MIN: u64 = 1_000;
 pub const BUSY_INTERVAL_MAX_MS: u64 = 1_000;
 /// The time between a node's regular calls to a leader. A busy cell reports in each of them.
 pub const CALL_EVERY_MS: u64 = BUSY_INTERVAL_MAX_MS;
-/// In a shorter flight, no report waits for a regular call, because the pacer would get too few of them.
-const SHORT_FLIGHT_MS: u64 = 300_000;
 /// Longest interval of a cell below its threshold. It grows in proportion to the threshold.
 const SLOW_INTERVAL_MAX_MS: u64 = 30_000;
 /// A quiet follower that has traffic throughout reports at least this often in a flight.
@@ -184,6 +182,9 @@ pub struct Backlog {
     pub may_request: bool,
     /// What the leader's latest answer allows a follower.
     pub quiet: Quiet,
+    /// The leader's latest answer has allowed a quiet of at least [`CALL_EVERY_MS`]. It does not while the weights are new
+    /// and change quickly, or in a flight of minutes.
+    pub is_steady: bool,
     /// A bid or a winner has found no token on this follower, and its request for an allowance is still open.
     pub misses_tokens: bool,
     /// The leader has recalled the unissued tokens that wait to be returned.
@@ -221,23 +222,28 @@ impl Outlook {
         }
     }
 
-    /// The same for a follower's cell whose node makes its next regular call to the leader at `call_ms`. A request for
-    /// tokens that the cell needs and the answer to a recall go at once. Any other report goes with a regular call.
+    /// The same for a follower's cell whose node makes its next regular call to the leader at `call_ms`. A report waits for
+    /// a regular call, unless the cell needs tokens or new weights, or answers a recall.
     ///
-    /// On a large cluster, most cells have only a few opportunities and win none. Their requests are a precaution.
-    pub fn report_ms(&self, at: Moment, backlog: Backlog, flight_ms: u64, call_ms: u64) -> u64 {
+    /// On a large cluster, most cells have only a few opportunities and win none. Their requests for allowances are a
+    /// precaution, and wait too.
+    pub fn report_ms(&self, at: Moment, backlog: Backlog, call_ms: u64) -> u64 {
         let due_ms = self.due_ms(at, backlog);
-        let needs_tokens = backlog.misses_tokens || self.takes > 0 || backlog.opportunities >= FIRST_STEP_THRESHOLD;
+        let needs_tokens = backlog.misses_tokens || self.takes > 0;
         let has_tokens = self.supply.is_some_and(|supply| supply.tokens > 0);
         let asks = needs_tokens && !has_tokens && backlog.may_request;
-        if asks || flight_ms < SHORT_FLIGHT_MS || backlog.is_recalled || self.needs_more(at) {
+        if asks || !backlog.is_steady || backlog.is_recalled || self.needs_more(at) {
             return due_ms;
         }
         // The report comes early rather than late, so that a cell which issues tokens reports in every call.
         let later_calls = self.regular_ms(backlog).saturating_sub(call_ms) / CALL_EVERY_MS;
-        let with_call_ms = (call_ms + later_calls * CALL_EVERY_MS).min(due_ms.max(call_ms));
+        let with_call_ms = call_ms + later_calls * CALL_EVERY_MS;
+        if backlog.opportunities >= FIRST_STEP_THRESHOLD {
+            // This may be a burst after a pause, for which the weights are outdated.
+            return with_call_ms.min(due_ms);
+        }
         let renewal_ms = self.supply.filter(|_| needs_tokens).and_then(|supply| self.renewal_ms(supply, at));
-        renewal_ms.map_or(with_call_ms, |renewal_ms| renewal_ms.min(with_call_ms))
+        with_call_ms.min(due_ms.max(call_ms)).min(renewal_ms.unwrap_or(u64::MAX))
     }
 
     /// Whether new takes are using up the allowance. Without new takes, a grant that was just refused is not requested
@@ -357,7 +363,7 @@ mod tests {
         let cadence = Cadence { last_step_ms: 10_030, interval_ms: 30_000, learned: 0 };
         let at = Moment { now_ms: 10_300, monotonic_ms: 10_300 };
         let supply = |tokens, issue_until_ms| Some(Supply { tokens, issue_until_ms });
-        let calm = Backlog::default();
+        let calm = Backlog { is_steady: true, ..Backlog::default() };
         let seen = Backlog { opportunities: 1, ..calm };
         let shrinks = Backlog { is_urgent: true, ..calm };
         let may_request = Backlog { may_request: true, ..calm };
@@ -377,8 +383,15 @@ mod tests {
             ("a recall", 0, None, Backlog { is_recalled: true, ..shrinks }, 10_300),
         ] {
             let outlook = Outlook { site: FOLLOWER, cadence, takes, supply };
-            assert_eq!(outlook.report_ms(at, backlog, DAY_MS, 11_000), report_ms, "{case}");
-            assert_eq!(outlook.report_ms(at, backlog, 180_000, 11_000), outlook.due_ms(at, backlog), "{case}, briefly");
+            assert_eq!(outlook.report_ms(at, backlog, 11_000), report_ms, "{case}");
+            let new = Backlog { is_steady: false, ..backlog };
+            assert_eq!(outlook.report_ms(at, new, 11_000), outlook.due_ms(at, new), "{case}, with new weights");
+        }
+        let busy = Backlog { opportunities: FIRST_STEP_THRESHOLD, ..calm };
+        for (last_step_ms, report_ms) in [(10_030, 11_000), (1_000, 2_000)] {
+            let cadence = Cadence { last_step_ms, ..cadence };
+            let outlook = Outlook { site: FOLLOWER, cadence, takes: 0, supply: supply(100, 99_000) };
+            assert_eq!(outlook.report_ms(at, busy, 11_000), report_ms, "steady traffic, and a burst after a pause");
         }
     }
 
@@ -415,7 +428,7 @@ mod tests {
             prop_assert!(due_ms <= at.monotonic_ms.max(1_000 + interval_ms));
             prop_assert!(due_ms <= at.monotonic_ms + life_left_ms + 1);
             let call_ms = at.monotonic_ms.next_multiple_of(CALL_EVERY_MS);
-            let report_ms = outlook.report_ms(at, Backlog { opportunities, ..Backlog::default() }, DAY_MS, call_ms);
+            let report_ms = outlook.report_ms(at, Backlog { opportunities, is_steady: true, ..Backlog::default() }, call_ms);
             prop_assert!(report_ms <= due_ms.max(call_ms));
         }
     }

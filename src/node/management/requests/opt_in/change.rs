@@ -100,7 +100,10 @@ fn check_count(management: &Management, count: u64) -> Result<(), ApiError> {
     if count <= max {
         return Ok(());
     }
-    let reason = format!("a selection has at most {max} tracks, but this one would have {count}");
+    let mut reason = format!("a selection has at most {max} tracks, but this one would have {count}");
+    if count <= feature::opt_in_tracks_max(feature::LARGE_OPT_INS) {
+        reason += &format!(". More are allowed once the cluster uses feature level {}", feature::LARGE_OPT_INS);
+    }
     Err(WriteError::Limited { reason }.into())
 }
 
