@@ -2,6 +2,7 @@
 
 - `register` and `opt-in` each load a catalogue into a new node, and then one with ten times the tracks into another.
   Neither the time nor the peak memory may grow more than twelve times.
+- `artists` measures the memory that opted-in artists with traffic take on a node without their replicas.
 - `move` fills one shard with more than a gigabyte, and moves a replica of it to another node.
 
 The exit code is 1 if a figure misses its target. It needs Linux and 20 GB of memory. Install `./src/client/python`,
@@ -38,11 +39,12 @@ from andante import Client, last_report
 GROWTH_MAX = 12
 SLATES_PER_S, SLATE_DEADLINE_S = 50, 1
 TRACKS_PER_ARTIST = 20
+ARTISTS = 50_000
 # These tracks have random titles and artists of this many bytes, which no snapshot can compress by much.
 LONG_TRACKS, LONG_TEXT_BYTES = 1_100_000, 480
 # The size of a shard includes a change after this time.
 SIZE_KNOWN_S = 45
-MOVE_METRICS = {"memory": "andante_process_resident_memory_bytes", "received": "andante_snapshot_received_bytes_total"}
+METRICS = {"memory": "andante_process_resident_memory_bytes", "received": "andante_snapshot_received_bytes_total"}
 
 
 def run(program: Path, address: str, *words: str) -> tuple[bytes, int]:
@@ -128,6 +130,26 @@ def grow(program: Path, part: str, count: int) -> None:
         show(f"growth of the {name}", f"{large[name] / small[name]:.1f}", large[name] <= GROWTH_MAX * small[name])
 
 
+def artists(program: Path, port: int) -> None:
+    # Huge pages would hide the growth.
+    os.environ["MIMALLOC_ALLOW_THP"] = "0"
+    ids = [f"track-{number:016}" for number in range(10 * ARTISTS)]
+    with cluster(program, port, 2, shards=16, serve_only=1) as (holder, outsider), Client(outsider) as client:
+        set_limit(program, holder, 0.01)
+        empty = read_metrics(outsider, METRICS)["memory"]
+        with Client(holder) as seller:
+            seller.change_selection("add", {track: f"Artist {at // 10}" for at, track in enumerate(ids)}, owner="label")
+        draw = random.Random(1)
+        for number in range(ARTISTS // 20):
+            relevances = {track: draw.lognormvariate(0, 0.15) for track in draw.sample(ids, 200)}
+            who = {"listener_id": f"listener-{number}", "surface": "radio", "market": "SE"}
+            assert not client.build_slate(relevances, 10, deadline_s=60, **who).error
+        time.sleep(5)
+        used = read_metrics(outsider, METRICS)["memory"] - empty
+    del os.environ["MIMALLOC_ALLOW_THP"]
+    show("memory for an artist with ten tracks, without its replica", f"{used / ARTISTS / 1e3:.1f} KB")
+
+
 def move(program: Path, port: int) -> None:
     draw = random.Random(1)
 
@@ -149,7 +171,7 @@ def move(program: Path, port: int) -> None:
             with ThreadPoolExecutor() as threads:
                 moving = threads.submit(run, program, addresses[0], *words)
                 while not readings or not wait([moving], timeout=1).done:
-                    readings.append([read_metrics(address, MOVE_METRICS) for address in addresses])
+                    readings.append([read_metrics(address, METRICS) for address in addresses])
             moving.result()
             size = shard["load"]["bytes"]
             show(
@@ -165,7 +187,7 @@ def move(program: Path, port: int) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=lambda path: Path(path).resolve(), help="the path of the program `andante`")
-    parts = ["register", "opt-in", "move"]
+    parts = ["register", "opt-in", "artists", "move"]
     parser.add_argument("--parts", nargs="+", choices=parts, default=parts, help="default: all")
     parser.add_argument("--registered", type=int, default=22_000_000, help="the larger register (default: 22000000)")
     parser.add_argument("--port", type=int, default=27_400, help="the first of twelve free ports (default: 27400)")
@@ -173,6 +195,8 @@ def main() -> int:
     for part in args.parts:
         if part == "move":
             move(args.program, args.port)
+        elif part == "artists":
+            artists(args.program, args.port)
         else:
             grow(args.program, part, args.registered if part == "register" else 1_000_000)
     return int(bool(missed))
