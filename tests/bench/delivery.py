@@ -23,7 +23,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
@@ -228,11 +228,18 @@ async def measure(addresses: list[str], args: argparse.Namespace) -> dict[str, A
 
 @contextmanager
 def cluster(
-    program: Path, port: int, count: int = 3, options: Sequence[str] = (), *, shards: int = 3, serve_only: int = 0
+    program: Path,
+    port: int,
+    count: int = 3,
+    options: Sequence[str] = (),
+    *,
+    shards: int = 3,
+    serve_only: int = 0,
+    fill: Callable[[str], object] = lambda _: None,
 ) -> Iterator[list[str]]:
     """Runs a cluster, and yields the gRPC addresses. Each node has three loopback ports: gRPC, HTTP and peers.
 
-    The last `serve_only` of the nodes hold no shard.
+    The last `serve_only` of the nodes hold no shard. `fill` gets the first node's address before the others join.
     """
     holding = count - serve_only
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("ANDANTE", "OTEL_"))}
@@ -278,6 +285,7 @@ def cluster(
             logs = [folder / f"{node}.log" for node in nodes]
             next(_ for _ in wait("a node did not join") if all("serves gRPC" in log.read_text() for log in logs))
 
+        fill(addresses[0])
         join(range(1, holding))
         next(_ for _ in wait("the cluster did not form") if holding == 1 or "survives 1" in ask("cluster", "status"))
         if holding > 3:

@@ -1,7 +1,7 @@
 """Measures the largest things that a cluster handles, while slates go on.
 
 - `register` and `opt-in` each load a catalogue into a new node, and then one with ten times the tracks into another.
-  Neither the time nor the peak memory may grow more than twelve times.
+  Neither the time nor the node's peak memory may grow more than twelve times.
 - `artists` measures the memory that opted-in artists with traffic take on a node without their replicas.
 - `move` fills one shard with more than a gigabyte, and moves a replica of it to another node.
 
@@ -42,20 +42,14 @@ TRACKS_PER_ARTIST = 20
 ARTISTS = 50_000
 # These tracks have random titles and artists of this many bytes, which no snapshot can compress by much.
 LONG_TRACKS, LONG_TEXT_BYTES = 1_100_000, 480
-# The size of a shard includes a change after this time.
-SIZE_KNOWN_S = 45
-METRICS = {"memory": "andante_process_resident_memory_bytes", "received": "andante_snapshot_received_bytes_total"}
+METRICS = {"memory": "andante_process_resident_memory_bytes", "received": "andante_transport_received_bytes_total"}
 
 
-def run(program: Path, address: str, *words: str) -> tuple[bytes, int]:
-    """Runs a command, and returns its output and the peak of its memory."""
-    with subprocess.Popen([program, *words, "--json", f"--addr={address}"], stdout=subprocess.PIPE) as process:
-        assert process.stdout
-        output = process.stdout.read()
-        _, status, usage = os.wait4(process.pid, 0)
-    if status:
-        sys.exit(f"`{' '.join(words)}` failed: {output[-2_000:].decode()}")
-    return output, usage.ru_maxrss << 10
+def run(program: Path, address: str, *words: str) -> bytes:
+    done = subprocess.run([program, *words, "--json", f"--addr={address}"], stdout=subprocess.PIPE)
+    if done.returncode:
+        sys.exit(f"`{' '.join(words)}` failed: {done.stdout[-2_000:].decode()}")
+    return done.stdout
 
 
 def memory(pid: int, field: str) -> int:
@@ -110,13 +104,12 @@ def load(program: Path, part: str, count: int) -> dict[str, float]:
         print(f"{part} with {count:,} tracks")
         with slates([address]):
             begun = time.monotonic()
-            _, command_bytes = run(program, address, *command)
+            run(program, address, *command)
             figures = {"seconds": time.monotonic() - begun, "CPU seconds of the node": cpu_s(pid)}
             figures |= {"peak MB of the node": (memory(pid, "VmHWM") - empty) / 1e6}
-            figures |= {"peak MB of the command": command_bytes / 1e6}
             if part == "opt-in":
                 begun = time.monotonic()
-                listed, _ = run(program, address, "opt-in", "show", "--owner=label", "--by=track")
+                listed = run(program, address, "opt-in", "show", "--owner=label", "--by=track")
                 figures["seconds to list them"] = time.monotonic() - begun
         # Parsing would have held up the thread that asks for slates.
         assert part != "opt-in" or len(json.loads(listed)["tracks"]) == count
@@ -156,32 +149,33 @@ def move(program: Path, port: int) -> None:
     def text() -> str:
         return base64.b64encode(draw.randbytes(LONG_TEXT_BYTES * 3 // 4), b"ab").decode()
 
-    with tempfile.TemporaryDirectory() as folder, cluster(program, port, 4, shards=1) as addresses:
-        file = Path(folder, "tracks.csv")
-        with file.open("w") as rows:
+    def fill(address: str) -> None:
+        with tempfile.NamedTemporaryFile("w", suffix=".csv") as rows:
             rows.write("track_id,title,artist\n")
             rows.writelines(f"track-{number:016},{text()},{text()}\n" for number in range(LONG_TRACKS))
-        run(program, addresses[0], "track", "import", str(file))
-        with slates(addresses):
-            time.sleep(SIZE_KNOWN_S)
-            (shard,) = json.loads(run(program, addresses[0], "cluster", "shards")[0])
-            (outsider,) = {1, 2, 3, 4} - set(shard["target"])
-            words = ["cluster", "move", "0", f"--from={shard['leader']}", f"--to={outsider}", "--wait"]
-            readings, begun = [], time.monotonic()
-            with ThreadPoolExecutor() as threads:
-                moving = threads.submit(run, program, addresses[0], *words)
-                while not readings or not wait([moving], timeout=1).done:
-                    readings.append([read_metrics(address, METRICS) for address in addresses])
-            moving.result()
-            size = shard["load"]["bytes"]
-            show(
-                f"moving the leader's replica of {size / 1e9:.2f} GB", f"{time.monotonic() - begun:.0f} s", size >= 1e9
-            )
-            for of_node in zip(*readings, strict=True):
-                first, peak = of_node[0]["memory"], max(one["memory"] for one in of_node)
-                received = of_node[-1]["received"] - of_node[0]["received"]
-                memory_gb = f"{first / 1e9:.1f} GB, and at most {peak / 1e9:.1f} GB"
-                print(f"  a node received {received / 1e9:.2f} GB. Its memory was {memory_gb}")
+            rows.flush()
+            run(program, address, "track", "import", rows.name)
+
+    # So quick an import takes six times its size in memory, for which the machine has room only on one node.
+    with cluster(program, port, 4, shards=1, fill=fill) as addresses, slates(addresses):
+        (shard,) = json.loads(run(program, addresses[0], "cluster", "shards"))
+        (outsider,) = {1, 2, 3, 4} - set(shard["target"])
+        words = ["cluster", "move", "0", f"--from={shard['leader']}", f"--to={outsider}", "--wait"]
+        readings, begun = [], time.monotonic()
+        with ThreadPoolExecutor() as threads:
+            moving = threads.submit(run, program, addresses[0], *words)
+            while not readings or not wait([moving], timeout=1).done:
+                readings.append([read_metrics(address, METRICS) for address in addresses])
+        moving.result()
+        took_s = time.monotonic() - begun
+        # The new replica gets a snapshot, and then the log entries that came after it. Its counter lags by a second.
+        time.sleep(2)
+        after = [read_metrics(address, METRICS) for address in addresses]
+        received = [last["received"] - first["received"] for first, last in zip(readings[0], after, strict=True)]
+        show(f"moving the leader's replica of {max(received) / 1e9:.2f} GB", f"{took_s:.0f} s", max(received) >= 1e9)
+        for node_bytes, of_node in zip(received, zip(*readings, strict=True), strict=True):
+            first_gb, peak_gb = of_node[0]["memory"] / 1e9, max(one["memory"] for one in of_node) / 1e9
+            print(f"  a node received {node_bytes / 1e9:.2f} GB. It used {first_gb:.1f} GB, and at most {peak_gb:.1f}")
 
 
 def main() -> int:
