@@ -156,7 +156,7 @@ def move(program: Path, port: int) -> None:
             rows.flush()
             run(program, address, "track", "import", rows.name)
 
-    # So quick an import takes six times its size in memory, for which the machine has room only on one node.
+    # So quick an import takes many times its size in memory, for which the machine has room only on one node.
     with cluster(program, port, 4, shards=1, fill=fill) as addresses, slates(addresses):
         (shard,) = json.loads(run(program, addresses[0], "cluster", "shards"))
         (outsider,) = {1, 2, 3, 4} - set(shard["target"])
