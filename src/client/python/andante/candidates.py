@@ -42,25 +42,31 @@ class Candidates:
     """The candidates of one request.
 
     A ranker has hundreds of candidates, so the usual case is checked with built-in functions instead of a Python loop.
+    They read lists faster than a dict, and a request needs the same lists.
 
     Attributes:
         relevances: The relevances as floats. A value that is not a number, such as None, has become NaN.
+        tracks: The keys of `relevances`.
+        values: The values of `relevances`.
     """
 
     def __init__(self, relevances: Mapping[str, Any]) -> None:
         self.relevances: dict[str, float] = relevances.copy() if type(relevances) is dict else dict(relevances.items())
-        if countOf(map(type, self.relevances.values()), float) < len(self.relevances):
-            self.relevances = {track: _number(value) for track, value in self.relevances.items()}
+        self.tracks = list(self.relevances)
+        self.values = list(self.relevances.values())
+        if not _are_floats(self.values):
+            self.values = _numbers(self.values)
+            self.relevances = dict(zip(self.tracks, self.values, strict=True))
         self._best: list[str] = []
 
     def best(self, count: int) -> list[str]:
         """Returns this number of the most relevant tracks, in the order of `best_first`."""
         relevances = self.relevances
         if len(self._best) < min(count, len(relevances)):
-            if len(relevances) > CANDIDATES_MAX or math.isnan(sum(relevances.values())):
+            if len(relevances) > CANDIDATES_MAX or math.isnan(sum(self.values)):
                 self._best = list(best_first(relevances))
             else:
-                lowest = heapq.nlargest(count, relevances.values())[-1]
+                lowest = heapq.nlargest(count, self.values)[-1]
                 tracks = [track for track, relevance in relevances.items() if relevance >= lowest]
                 self._best = sorted(tracks, key=relevances.__getitem__, reverse=True)
         return self._best[:count]
@@ -71,9 +77,10 @@ class Candidates:
         A 0.7.0 node ranks such a track last, so `sendable` gives it a placeholder with the highest valid relevance. The
         result is None if a node might not return these placeholders as the first tracks of a slate of this length.
         """
-        relevances = self.relevances
-        if max(relevances.values(), default=0.0) <= RELEVANCE_MAX:
+        # No value is above the Euclidean norm, which takes a third of the time of `max`.
+        if math.hypot(*self.values) <= RELEVANCE_MAX or max(self.values) <= RELEVANCE_MAX:
             return []
+        relevances = self.relevances
         high = best_first({track: value for track, value in relevances.items() if value > UNPINNED_RELEVANCE_MAX})
         pins = [track for track, value in high.items() if value > RELEVANCE_MAX]
         if pins and (len(pins) > length or len(pins) < len(high)):
@@ -85,10 +92,11 @@ class Candidates:
 
         The placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
         """
-        relevances = self.relevances
-        if len(relevances) > CANDIDATES_MAX:
-            relevances = {track: relevances[track] for track in self.best(CANDIDATES_MAX)}
-        if all(relevances[track] <= RELEVANCE_MAX for track in self.best(1)) and _are_ascii_track_ids(relevances):
+        relevances, tracks = self.relevances, self.tracks
+        if len(tracks) > CANDIDATES_MAX:
+            tracks = self.best(CANDIDATES_MAX)
+            relevances = {track: relevances[track] for track in tracks}
+        if all(relevances[track] <= RELEVANCE_MAX for track in self.best(1)) and _are_ascii_track_ids(tracks):
             return relevances
         sent = {}
         for position, (track, relevance) in enumerate(relevances.items()):
@@ -138,10 +146,30 @@ def sum_without_pins(relevances: Iterable[float]) -> float:
 
 def _are_ascii_track_ids(values: Collection[str]) -> bool:
     try:
-        is_ascii = "".join(values).isascii()
+        joined = "".join(values)
     except TypeError:
         return False
-    return is_ascii and all(0 < length <= TRACK_ID_BYTES_MAX for length in set(map(len, values)))
+    if not joined.isascii():
+        return False
+    # The ids of most catalogues have one length. Separators between them are then evenly spaced, which is faster to
+    # check than each length.
+    count = len(values)
+    if joined and len(joined) % count == 0 and "\n" not in joined:
+        length = len(joined) // count
+        if "\n".join(values)[length :: length + 1] == "\n" * (count - 1):
+            return length <= TRACK_ID_BYTES_MAX
+    return all(0 < length <= TRACK_ID_BYTES_MAX for length in set(map(len, values)))
+
+
+def _are_floats(values: list[Any]) -> bool:
+    return not values or (type(values[0]) is float and countOf(map(type, values), float) == len(values))
+
+
+def _numbers(values: list[Any]) -> list[float]:
+    try:
+        return list(map(float, values))
+    except (TypeError, ValueError, OverflowError):
+        return list(map(_number, values))
 
 
 def _number(value: Any) -> float:

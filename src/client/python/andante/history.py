@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field
 from datetime import datetime
 from operator import countOf
@@ -225,6 +226,14 @@ class ListenerHistory:
             ):
                 return cls(promoted, skipped)
         raise ValueError("a listener's history must have the list promoted_ms and the object skipped_ms, with integers")
+
+
+def request_parts(history: History) -> tuple[Iterable[str], dict[str, Any]]:
+    """Returns the skipped tracks in any order, and the fields of a `PromotionHistory`. Neither is a copy.
+
+    Protobuf builds a nested message directly from its fields. It would encode and parse a finished message again.
+    """
+    return history._skipped_ms, {"campaigns": history._campaigns, "times_ms": history._times_ms}
 
 
 def _note_skip(skipped_ms: dict[str, int], track_id: str, now_ms: int) -> None:

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Sequence
 
 import grpc
 
-from andante.candidates import CANDIDATES_MAX, RELEVANCE_MAX, are_track_ids, is_track_id, placeholder
+from andante.candidates import CANDIDATES_MAX, RELEVANCE_MAX, Candidates, are_track_ids, is_track_id, placeholder
 from andante.errors import InvalidRequestError
+from andante.requests import Lists
 
 
-def own_slate_lists(
-    tracks: Sequence[str], pinned: Sequence[str], relevances: Mapping[str, float]
-) -> tuple[dict[str, float], list[str]]:
+def own_slate_lists(tracks: Sequence[str], pinned: Sequence[str], candidates: Candidates) -> tuple[Lists, list[str]]:
     """Returns the candidates to send, and the pinned ones among them.
 
     The whole slate comes first, with a pinned placeholder for each invalid id and each repeat. The most relevant of the
@@ -26,6 +25,7 @@ def own_slate_lists(
     if len(tracks) > CANDIDATES_MAX:
         problem = f"an own slate may have at most {CANDIDATES_MAX} tracks, but has {len(tracks)}"
         raise InvalidRequestError(grpc.StatusCode.INVALID_ARGUMENT, problem)
+    relevances = candidates.relevances
     sent: dict[str, float] = {}
     pins = [track for track in pinned if is_track_id(track)]
     for position, track in enumerate(tracks):
@@ -38,12 +38,21 @@ def own_slate_lists(
         if is_track_id(track):
             pins.append(track)
 
-    further = [track for track, value in relevances.items() if 0 <= value <= RELEVANCE_MAX and track not in sent]
-    if not are_track_ids(further):
-        further = [track for track in further if is_track_id(track)]
-    room = CANDIDATES_MAX - len(sent)
+    further = _further(candidates, sent)
+    return Lists([*sent, *further], [*sent.values(), *further.values()]), list(dict.fromkeys(pins))
+
+
+def _further(candidates: Candidates, slate: Collection[str]) -> dict[str, float]:
+    """Returns the most relevant candidates outside the slate that can be promoted, as many as fit into the request."""
+    further = candidates.relevances.copy()
+    for track in slate:
+        further.pop(track, None)
+    # The norm is at least the highest value, and fails the comparison if a value is NaN.
+    if not (math.hypot(*candidates.values) <= RELEVANCE_MAX and min(candidates.values, default=0) >= 0):
+        further = {track: value for track, value in further.items() if 0 <= value <= RELEVANCE_MAX}
+    if not are_track_ids(candidates.tracks):
+        further = {track: value for track, value in further.items() if is_track_id(track)}
+    room = CANDIDATES_MAX - len(slate)
     if len(further) > room:
-        further = heapq.nlargest(room, further, key=relevances.__getitem__)
-    for track in further:
-        sent[track] = relevances[track]
-    return sent, list(dict.fromkeys(pins))
+        return {track: further[track] for track in heapq.nlargest(room, further, key=further.__getitem__)}
+    return further

@@ -10,8 +10,8 @@ import grpc
 
 from andante.candidates import CANDIDATES_MAX
 from andante.errors import InvalidRequestError
-from andante.history import History, ListenerHistory
-from andante.v1.score_pb2 import BuildSlateRequest, PromotionHistory, ScoreRequest
+from andante.history import History, ListenerHistory, request_parts
+from andante.v1.score_pb2 import BuildSlateRequest, ScoreRequest
 
 ARM_MAX = 65_535
 COUNT_MAX = 2**32 - 1
@@ -19,7 +19,14 @@ COUNT_MAX = 2**32 - 1
 Request = TypeVar("Request", BuildSlateRequest, ScoreRequest)
 
 
-def packed_request(kind: type[Request], relevances: Mapping[str, float], **fields: Any) -> Request:
+class Lists(NamedTuple):
+    """The candidates in the form in which a request has them."""
+
+    tracks: list[str]
+    relevances: list[float]
+
+
+def packed_request(kind: type[Request], candidates: Mapping[str, float] | Lists, **fields: Any) -> Request:
     """Builds a request with packed lists. It names a wrong value, which Protobuf's own errors do not."""
     limits = {
         "arm": ARM_MAX,
@@ -33,10 +40,11 @@ def packed_request(kind: type[Request], relevances: Mapping[str, float], **field
         if not 0 <= fields[name] <= limit:
             raise ValueError(f"{name} must be from 0 to {limit}, but is {fields[name]}")
     fields["skipped_track_ids"] = listed("skipped_track_ids", fields["skipped_track_ids"])
+    tracks, relevances = candidates if isinstance(candidates, Lists) else (list(candidates), list(candidates.values()))
     try:
-        return kind(track_ids=list(relevances), relevances=list(relevances.values()), **fields)
+        return kind(track_ids=tracks, relevances=relevances, **fields)
     except (TypeError, ValueError):
-        for track in relevances:
+        for track in tracks:
             if not isinstance(track, str | bytes):
                 raise TypeError(f"a track id must be a string, but one is {track!r}") from None
         for name in limits:
@@ -70,7 +78,8 @@ class Past(NamedTuple):
 
     promoted_recently: int
     skipped: set[str]
-    promotions: PromotionHistory | None
+    # The fields of a `PromotionHistory`, or None. Protobuf accepts a dict, but its type stubs do not say so.
+    promotions: Any
 
 
 def listeners_past(history: History | ListenerHistory | None, promoted: int, skipped: Iterable[str]) -> Past:
@@ -80,8 +89,8 @@ def listeners_past(history: History | ListenerHistory | None, promoted: int, ski
     if isinstance(history, History):
         if promoted:
             raise ValueError("give either history or promoted_recently")
-        all_skipped = {*history.skipped_track_ids, *listed("skipped_track_ids", skipped)}
-        return Past(history.promoted_recently, all_skipped, history.to_message())
+        remembered, promotions = request_parts(history)
+        return Past(history.promoted_recently, {*remembered, *listed("skipped_track_ids", skipped)}, promotions)
     if promoted or skipped:
         raise ValueError("give either history or promoted_recently and skipped_track_ids")
     return Past(history.promoted_recently, set(history.skipped_track_ids), None)

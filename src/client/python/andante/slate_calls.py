@@ -18,7 +18,7 @@ from andante.names import ADDRESSES_MAX
 from andante.nodes import Nodes
 from andante.own_slate import own_slate_lists
 from andante.ranking import Slate
-from andante.requests import check_texts, listed, listeners_past, packed_request
+from andante.requests import Lists, check_texts, listed, listeners_past, packed_request
 from andante.retry import Deadline, Effect, repeat
 from andante.score_calls import CLAIM_DEADLINE_S, SCORE_DEADLINE_S, ScoreCalls
 from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, ClaimResult
@@ -82,17 +82,18 @@ class SlateCalls(ScoreCalls):
             "hold_out_share": hold_out_share,
         }
         pins = candidates.pins(length)
-        has_valid_ids = bool(candidates.relevances) and are_track_ids(candidates.relevances)
+        has_valid_ids = bool(candidates.tracks) and are_track_ids(candidates.tracks)
         if 0 < length <= CANDIDATES_MAX and has_valid_ids and pins is not None:
             try:
                 check_texts(**texts)
                 self._outage.check()
-                sent = candidates.relevances
+                sent, lists = candidates.relevances, Lists(candidates.tracks, candidates.values)
                 if pins or len(sent) > CANDIDATES_MAX:
                     sent = candidates.sendable()
+                    lists = Lists(list(sent), list(sent.values()))
                 request = packed_request(
                     BuildSlateRequest,
-                    sent,
+                    lists,
                     slate_length=min(length, len(sent)),
                     history=past.promotions,
                     promoted_recently=past.promoted_recently,
@@ -161,7 +162,7 @@ class SlateCalls(ScoreCalls):
         try:
             check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
             self._outage.check()
-            sent, sent_pins = own_slate_lists(own, pins, Candidates(relevances).relevances)
+            sent, sent_pins = own_slate_lists(own, pins, Candidates(relevances))
             request = packed_request(
                 BuildSlateRequest,
                 sent,
@@ -176,7 +177,7 @@ class SlateCalls(ScoreCalls):
                 organic_depth=organic_depth,
                 history=past.promotions,
                 promoted_recently=past.promoted_recently,
-                skipped_track_ids=[track for track in past.skipped if track in sent],
+                skipped_track_ids=past.skipped.intersection(sent.tracks) if past.skipped else (),
                 hold_out_share=hold_out_share,
                 hold_out=bool(hold_out_share) and is_held_out(listener_id, hold_out_share, hold_out_salt),
                 request_id=request_id,
