@@ -1,11 +1,16 @@
 """What `build_slate` sends, repeats and falls back to."""
 
+import math
+import random
 import threading
+import unittest
+from decimal import Decimal
 
 import grpc
 from mocks import DEADLINE_S, LOST, Asyncio, Blocking, give
 
 from andante import Slate, TransientError
+from andante.candidates import Candidates, are_track_ids, is_track_id
 from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, Placement, ScoreRequest, ScoreResponse
 
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
@@ -16,6 +21,37 @@ BUILT = BuildSlateResponse(
     displaced=[{"track_id": "b"}],
     listener_cost=0.05,
 )
+
+
+class Checks(unittest.TestCase):
+    def test_ids_are_judged_together_as_they_are_one_by_one(self):
+        chance = random.Random(1)
+        for _ in range(5_000):
+            # Even cuts give ids of one length. A moved cut keeps their average length.
+            length, count = chance.choice([0, 1, 2, 63, 64, 65]), chance.randrange(5)
+            text = "".join(chance.choices(chance.choice(["a", "a", "a\n", "\n", "aé"]), k=length * count))
+            inner = sorted(max(0, length * place + chance.choice([0, 0, -1, 1])) for place in range(1, count))
+            cuts = [0, *inner, len(text)]
+            ids = [text[cuts[place] : cuts[place + 1]] for place in range(count)]
+            self.assertEqual(are_track_ids(ids), all(map(is_track_id, ids)), ids)
+
+    def test_only_a_relevance_above_the_valid_range_is_a_pin(self):
+        table = [
+            ({}, []),
+            ({"a": 1e6, "b": 1e6, "c": -1e9}, []),
+            ({"a": math.nan, "b": 1.0}, []),
+            ({"a": math.nan, "b": math.nextafter(1e6, math.inf)}, ["b"]),
+            ({"a": 1.6e308, "b": 1.7e308}, ["b", "a"]),
+        ]
+        for relevances, pins in table:
+            self.assertEqual(Candidates(relevances).pins(2), pins, relevances)
+
+    def test_every_relevance_becomes_a_float(self):
+        for value, number in [(2, 2.0), (Decimal("0.5"), 0.5), ("1.5", 1.5), (None, math.nan), (10**400, math.nan)]:
+            for given, expected in [([value, 1.0], [number, 1.0]), ([1.0, value], [1.0, number])]:
+                candidates = Candidates(dict(zip("ab", given, strict=True)))
+                self.assertEqual(repr(candidates.values), repr(expected))
+                self.assertEqual(repr(candidates.relevances), repr(dict(zip("ab", expected, strict=True))))
 
 
 class BuiltSlates(Blocking):

@@ -25,6 +25,15 @@ class OwnSlates(Blocking):
         self.assertEqual(sent.track_ids[:6], [*ids, "t599"])
         self.assertCountEqual(sent.pinned_track_ids, set(ids) - {"b"})
 
+    def test_further_candidates_keep_their_order_and_only_valid_ones_are_sent(self):
+        client, requests = self.serve(BuildSlateResponse(kept_own_slate=True))
+        for faulty in [{}, {"x": -0.1}, {"x": float("nan")}, {"x": 2e6}, {"x" * 65: 1.0}]:
+            relevances = RELEVANCES | faulty | {"d": 0.6}
+            client.build_own_slate(relevances, ["b"], skipped_track_ids=["c", "x"], **WHO)
+            sent = requests[-1]
+            self.assertEqual((sent.track_ids, sent.relevances), (["b", "a", "c", "d"], [0.5, 0.9, 0.4, 0.6]))
+            self.assertEqual(sent.skipped_track_ids, ["c"])
+
     def test_the_reply_of_an_older_node_is_released(self):
         self.set_constant("andante.slate_calls.SCORE_DEADLINE_S", DEADLINE_S)
         held_out = Placement(track_id="d", token=b"d")
