@@ -16,6 +16,7 @@ use tonic::{
 
 use super::scores::DEADLINE;
 
+pub(crate) const BUILD_SLATE: &str = "/andante.v1.SlateService/BuildSlate";
 pub(crate) const SCORE: &str = "/andante.v1.ScoreService/Score";
 pub(crate) const CLAIM: &str = "/andante.v1.ScoreService/Claim";
 

@@ -1,4 +1,4 @@
-//! What the whole flow costs at a steady rate: a score with a slate length, a claim of its offers, and the last report of each
+//! What the whole flow costs at a steady rate: a finished slate or offers with their claim, and the last report of each
 //! placement. Two programs take turns, so that neither makes the machine busy for the other.
 //!
 //! At the highest rate, batches form by themselves. Clusters run far below it, where each log entry and each sync counts.
@@ -13,7 +13,8 @@ use std::{
 };
 
 use andante_api::v1::{
-    OptInTrack, OutcomeEvent, OutcomeStatus, Placement, ScoreRequest, SelectionAction, SelectionChange,
+    BuildSlateRequest, CampaignSpec, OptInTrack, OutcomeEvent, OutcomeStatus, Placement, ScoreRequest, SelectionAction,
+    SelectionChange,
 };
 use andante_client::{BatcherConfig, Client, ClientConfig, Deadlines, HoldOut, OutcomeBatcher, event};
 use andante_cluster::env::{Clock as _, SystemClock};
@@ -32,7 +33,7 @@ use super::{
     Args,
     cluster::Cluster,
     figures::{Meter, median, ratios},
-    scores::{DEADLINE, Scored, recommended},
+    scores::{DEADLINE, FREQUENCY_CAP, Scored, recommended},
     turns,
 };
 
@@ -64,6 +65,8 @@ struct Flow {
     is_dense: bool,
     /// Whether a batcher reports the outcomes. Otherwise each slate has a call of its own, which is not patient.
     is_batched: bool,
+    /// Whether the cluster has the recommended settings, and each request is for the finished slate of a new listener.
+    is_recommended: bool,
 }
 
 const USUAL: Flow = Flow {
@@ -75,8 +78,11 @@ const USUAL: Flow = Flow {
     hold_out_share: 0.0,
     is_dense: false,
     is_batched: true,
+    is_recommended: false,
 };
-const FLOWS: [Flow; 8] = [
+const FLOWS: [Flow; 10] = [
+    Flow { name: "slates-one-node", nodes: 1, rate: 1_000, is_recommended: true, ..USUAL },
+    Flow { name: "slates", rate: 1_000, is_recommended: true, ..USUAL },
     Flow { name: "light", ..USUAL },
     Flow { name: "busy", rate: 1_000, ..USUAL },
     Flow { name: "many-shards", shards: 64, rate: 125, ..USUAL },
@@ -100,8 +106,18 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
         table.set_header(header);
         table
     };
-    let mut costs =
-        table(&["flow", "program", "cores", "CPU us", "p99 ms", "placements", "entries", "syncs", "disk bytes"]);
+    let mut costs = table(&[
+        "flow",
+        "program",
+        "cores",
+        "CPU us",
+        "p50 ms",
+        "p99 ms",
+        "placements",
+        "entries",
+        "syncs",
+        "disk bytes",
+    ]);
     let mut compared = table(&["flow", "CPU time", "99th percentile of scores", "disk bytes"]);
     for flow in FLOWS.iter().filter(|flow| args.flows.is_empty() || args.flows.iter().any(|name| name == flow.name)) {
         let length = Duration::from_secs(args.seconds.into());
@@ -127,6 +143,7 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
                 args.programs[at].display().to_string(),
                 format!("{:.2}", cpu_micros * f64::from(flow.rate) / 1e6),
                 format!("{cpu_micros:.0}"),
+                format!("{:.2}", median(|round| round.p50_micros) / 1e3),
                 format!("{:.1}", median(|round| round.p99_micros) / 1e3),
                 format!("{:.2}", counts.placements / counts.requests),
                 format!("{:.3}", counts.entries / counts.billings),
@@ -157,6 +174,7 @@ struct Side {
 
 struct Round {
     cpu_micros: f64,
+    p50_micros: f64,
     p99_micros: f64,
 }
 
@@ -188,7 +206,11 @@ impl Side {
     async fn start(program: &Path, flow: Flow) -> anyhow::Result<Self> {
         let cluster = turns::cluster(program, flow.nodes, flow.shards);
         cluster.until_balanced();
-        let specs = recommended().specs(SystemClock::default().now_ms() + FLIGHT_MS);
+        let mut specs = recommended().specs(SystemClock::default().now_ms() + FLIGHT_MS);
+        if flow.is_recommended {
+            cluster.command(0, &["cluster", "setup", "--currency=EUR", "--decline=credit-limit", "--yes"]);
+            specs = specs.into_iter().map(|spec| CampaignSpec { frequency_cap: FREQUENCY_CAP, ..spec }).collect();
+        }
         let Scored { pids, .. } = Scored::with_specs(&cluster, specs).await?;
         let connect = |_| {
             let client = Client::production(ClientConfig::new(cluster.addresses()))?;
@@ -226,6 +248,7 @@ impl Side {
         let latency_micros = std::mem::replace(&mut *self.rankers.latency_micros.lock(), latency_histogram());
         Ok(Round {
             cpu_micros: meter.stop(count).cpu_micros,
+            p50_micros: latency_micros.value_at_quantile(0.5) as f64,
             p99_micros: latency_micros.value_at_quantile(0.99) as f64,
         })
     }
@@ -298,11 +321,20 @@ impl Rankers {
         let number = self.sent.fetch_add(1, Ordering::Relaxed);
         let (batcher, client) = &self.clients[number as usize % self.clients.len()];
         let request = &self.requests[(number % REQUESTS) as usize];
-        let mut offers = client.score(request.clone()).await?.offers;
-        *self.latency_micros.lock() += due.elapsed().as_micros() as u64;
-        offers.retain(|offer| !offer.protects);
-        let results = client.claim_offers(&offers, self.hold_out.claim_options(&request.listener_id)).await?;
-        let events: Vec<_> = results.iter().flat_map(|result| &result.placement).map(|one| self.play(one)).collect();
+        let events: Vec<OutcomeEvent> = if self.flow.is_recommended {
+            let listener_id = format!("listener-{number}");
+            let reply = client
+                .request_slate(&BuildSlateRequest { listener_id, ..BuildSlateRequest::like(request.clone()) })
+                .await?;
+            *self.latency_micros.lock() += due.elapsed().as_micros() as u64;
+            reply.placements().map(|one| self.play(one)).collect()
+        } else {
+            let mut offers = client.score(request.clone()).await?.offers;
+            *self.latency_micros.lock() += due.elapsed().as_micros() as u64;
+            offers.retain(|offer| !offer.protects);
+            let results = client.claim_offers(&offers, self.hold_out.claim_options(&request.listener_id)).await?;
+            results.iter().flat_map(|result| &result.placement).map(|one| self.play(one)).collect()
+        };
         let mut reported = Vec::new();
         if self.flow.is_batched {
             let receipts = events.into_iter().map(|event| batcher.try_send(event)).collect::<Result<Vec<_>, _>>()?;

@@ -55,6 +55,8 @@ enum With {
     Caps,
     /// Settles with puts in etcd, three nodes each.
     Etcd,
+    /// Finished slates on each of `--programs` with the same requests on the first.
+    Slates,
     /// Offers and claims on the second of `--programs` with those on the first.
     Offers,
     /// Requests with slots on each of `--programs` with the same requests on the first.
@@ -68,6 +70,9 @@ enum With {
     Flows,
     /// On each of `--programs`, a request whose tracks have 5,000 campaigns with one whose tracks have 500.
     Crowded,
+    /// On each of `--programs`, requests with slots for 100,000 live campaigns with those for 2,000. It runs only if it is
+    /// named.
+    Many,
     /// Scores and settles with a reader of the feed and a 1 % decision log, with the same work without them. It also
     /// prints the reader's lag.
     Feed,
@@ -80,18 +85,18 @@ enum With {
 
 impl With {
     fn needs_programs(self) -> bool {
-        matches!(self, Self::Offers | Self::Slots | Self::Settles) || self.must_be_named()
+        matches!(self, Self::Slates | Self::Offers | Self::Slots | Self::Settles) || self.must_be_named()
     }
 
     fn must_be_named(self) -> bool {
-        matches!(self, Self::Histories | Self::Flows | Self::Crowded | Self::Noisy | Self::Overload)
+        matches!(self, Self::Histories | Self::Flows | Self::Crowded | Self::Many | Self::Noisy | Self::Overload)
     }
 }
 
 /// Compares Andante with others, side by side.
 #[derive(Debug, clap::Parser)]
 struct Args {
-    /// The comparisons to run. By default these are `offers`, `slots` and `settles` if `--programs` is given, and
+    /// The comparisons to run. By default these are `slates`, `offers`, `slots` and `settles` if `--programs` is given, and
     /// otherwise all that do not need it.
     with: Vec<With>,
     /// Optimised programs to compare. The first one is the baseline. A relative path starts at the root of the
@@ -150,8 +155,9 @@ fn main() -> anyhow::Result<()> {
         has_programs || !chosen.iter().any(|with| with.needs_programs()),
         "this comparison needs --programs"
     );
-    let is_pair =
-        |with: &&With| matches!(with, With::Offers | With::Slots | With::Settles | With::Histories | With::Flows);
+    let is_pair = |with: &&With| {
+        matches!(with, With::Slates | With::Offers | With::Slots | With::Settles | With::Histories | With::Flows)
+    };
     anyhow::ensure!(args.programs.len() > 1 || !chosen.iter().any(is_pair), "this comparison needs two --programs");
     // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
     let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -162,6 +168,8 @@ fn main() -> anyhow::Result<()> {
             With::Redis => redis::compare(&args, &runtime)?,
             With::Caps => caps::compare(&args, &runtime)?,
             With::Etcd => etcd::compare(&args, &runtime)?,
+            With::Slates => one_thread.block_on(programs::slates(&args))?,
+            With::Many => one_thread.block_on(programs::many(&args))?,
             With::Offers => one_thread.block_on(programs::offers(&args))?,
             With::Slots => one_thread.block_on(programs::slots(&args))?,
             With::Settles => runtime.block_on(settles::compare(&args))?,

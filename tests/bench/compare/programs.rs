@@ -4,7 +4,10 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use andante_api::v1::{ClaimRequest, ClaimResponse, ScoreResponse};
+use andante_api::v1::{
+    BuildSlateRequest, BuildSlateResponse, ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse,
+};
+use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{bench::Mix, load::Flow};
 use anyhow::ensure;
 use futures::future::try_join_all;
@@ -14,15 +17,15 @@ use tonic::transport::Channel;
 use super::{
     Args,
     cluster::Cluster,
-    encoded::{CLAIM, SCORE, call, quotes},
+    encoded::{BUILD_SLATE, CLAIM, SCORE, call, quotes},
     feed::Reader,
     figures::{Figure, Row},
-    scores::{SLATE_LENGTH, Scored, mix},
+    scores::{HOUR_MS, SLATE_LENGTH, Scored, mix},
     turns,
 };
 
-/// The number of different requests. They repeat.
-const REQUESTS: u64 = 2_048;
+/// The number of campaigns on a node that has many.
+const MANY_CAMPAIGNS: usize = 100_000;
 /// The length of a round of warm-up. Such rounds repeat until the campaigns are active and have allowances.
 const WARM_UP: Duration = Duration::from_secs(5);
 const WARM_UPS_MAX: usize = 12;
@@ -54,7 +57,8 @@ pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
         Side::start(program, mix(Flow::Offers)).await?,
         Side::start(program, Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Slots) }).await?,
     ];
-    let name = |side: usize| format!("50 candidates, {}", ["offers and five claims", "a finished slate"][side - 1]);
+    let name =
+        |side: usize| format!("50 candidates, {}", ["offers and five claims", "slots with a slate length"][side - 1]);
     rows.extend(measure(args, &claiming, name).await?);
     Ok(rows)
 }
@@ -66,6 +70,27 @@ pub(crate) async fn slots(args: &Args) -> anyhow::Result<Vec<Row>> {
         sides.push(Side::start(program, mix(Flow::Slots)).await?);
     }
     measure(args, &sides, |side| format!("50 candidates, five slots: {}", args.programs[side].display())).await
+}
+
+/// On each program, a node with many live campaigns beside one with the usual number.
+pub(crate) async fn many(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for program in &args.programs {
+        let many = Mix { campaigns: MANY_CAMPAIGNS, ..mix(Flow::Slots) };
+        let sides = [Side::start(program, mix(Flow::Slots)).await?, Side::start(program, many).await?];
+        let name = |_| format!("five slots with 100,000 campaigns, beside 2,000: {}", program.display());
+        rows.extend(measure(args, &sides, name).await?);
+    }
+    Ok(rows)
+}
+
+/// All programs answer the same requests for finished slates.
+pub(crate) async fn slates(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let mut sides = Vec::new();
+    for program in &args.programs {
+        sides.push(Side::start(program, Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Slate) }).await?);
+    }
+    measure(args, &sides, |side| format!("50 candidates, a finished slate: {}", args.programs[side].display())).await
 }
 
 /// A node that records 1 % of its decisions beside one that does not.
@@ -125,10 +150,17 @@ struct Sample {
 impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
         let node = turns::node(program);
-        let Scored { mut channels, pids, .. } = Scored::with_campaigns(&node).await?;
-        let requests = (0..REQUESTS).map(|number| mix.request(number).encode_to_vec().into()).collect();
+        let end_ms = SystemClock::default().now_ms() + HOUR_MS;
+        let Scored { mut channels, pids, .. } = Scored::with_specs(&node, mix.specs(end_ms)).await?;
+        let method = if mix.flow == Flow::Slate { BUILD_SLATE } else { SCORE };
+        let encode = |request: ScoreRequest| match method {
+            BUILD_SLATE => BuildSlateRequest::like(request).encode_to_vec(),
+            _ => request.encode_to_vec(),
+        };
+        // The requests repeat. Each campaign is a candidate in about twenty of them.
+        let requests = (0..mix.campaigns as u64).map(|number| encode(mix.request(number)).into()).collect();
         let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };
-        let caller = Arc::new(Caller { channel: channels.swap_remove(0), requests, claims });
+        let caller = Arc::new(Caller { channel: channels.swap_remove(0), method, requests, claims });
         Ok(Self { caller, mix, pids, node })
     }
 
@@ -138,6 +170,10 @@ impl Side {
         for number in 0..SAMPLE {
             let [scored, claimed] = self.caller.request(number).await?;
             sample.reply_bytes += share(scored.len());
+            if self.mix.flow == Flow::Slate {
+                sample.placements += share(BuildSlateResponse::decode(scored)?.placements().count());
+                continue;
+            }
             let scored = ScoreResponse::decode(scored)?;
             let claimed = ClaimResponse::decode(claimed)?;
             let claimed = claimed.results.iter().filter(|result| result.placement.is_some());
@@ -166,6 +202,7 @@ impl Side {
 
 struct Caller {
     channel: Channel,
+    method: &'static str,
     requests: Vec<Bytes>,
     /// The number of offers that each request claims.
     claims: usize,
@@ -174,7 +211,8 @@ struct Caller {
 impl Caller {
     /// Sends one request and claims its first offers. Returns both replies. The second one is empty without a claim.
     async fn request(&self, number: u64) -> anyhow::Result<[Bytes; 2]> {
-        let scored = call(&self.channel, SCORE, self.requests[(number % REQUESTS) as usize].clone()).await?;
+        let scored =
+            call(&self.channel, self.method, self.requests[number as usize % self.requests.len()].clone()).await?;
         let quotes = if self.claims > 0 { quotes(scored.clone(), self.claims)? } else { Vec::new() };
         if quotes.is_empty() {
             return Ok([scored, Bytes::new()]);

@@ -44,6 +44,8 @@ pub(crate) const AWAKE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const SLATE_LENGTH: u32 = 10;
+/// The highest daily frequency cap that the recommended terms allow.
+pub(crate) const FREQUENCY_CAP: u32 = 3;
 /// The number of offers that a request claims, if it gets as many.
 pub(crate) const CLAIMS: usize = 5;
 

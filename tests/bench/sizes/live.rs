@@ -22,8 +22,6 @@ const ROUNDS: usize = 3;
 const WARM_UP_ASKS: usize = 5;
 /// At the highest rate, 99 % of the slates are answered within this time.
 const P99_MAX: Duration = Duration::from_millis(50);
-/// The highest daily frequency cap that the recommended terms allow.
-const FREQUENCY_CAP: u32 = 3;
 
 /// The load of `andante bench --flow slots`, without a warm-up.
 pub(crate) fn options(addresses: &[String], campaigns: usize, rate: u32, length: Duration) -> Options {
@@ -45,7 +43,7 @@ pub(crate) fn ms(micros: u64) -> String {
 /// Sets the recommended frequency cap. The benchmark creates its campaigns as the operator, so they get none by default.
 async fn cap_frequency(options: &Options) -> anyhow::Result<()> {
     let request = |spec: CampaignSpec| {
-        let spec = Some(CampaignSpec { frequency_cap: FREQUENCY_CAP, ..spec });
+        let spec = Some(CampaignSpec { frequency_cap: scores::FREQUENCY_CAP, ..spec });
         let mut request = ImportCampaignsRequest { spec, update: true, ..Default::default() };
         request.given.get_or_insert_default().paths.push("frequency_cap".into());
         request
