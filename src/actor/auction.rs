@@ -107,6 +107,13 @@ impl Auction {
         }
     }
 
+    /// Makes room for this many further bids, so that no list grows step by step.
+    pub fn reserve(&mut self, bids: usize) {
+        self.cell_bids.reserve(bids);
+        self.paid.reserve(bids);
+        self.cap_rooms.reserve(bids);
+    }
+
     /// Asks a cell for its bid. `entry` is the cell's position among the candidate's campaigns.
     ///
     /// # Errors

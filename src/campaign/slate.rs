@@ -25,8 +25,9 @@ impl Organic {
         room: usize,
         mut is_protected: impl FnMut(u32) -> bool,
     ) -> Contest {
-        let mut displaceable = vec![(None, self.rule().cutoff); self.unnamed()];
-        let mut protected = Vec::new();
+        let mut displaceable = Vec::with_capacity(self.unnamed() + self.slate.len());
+        displaceable.resize(self.unnamed(), (None, self.rule().cutoff));
+        let mut protected = Vec::with_capacity(self.slate.len());
         for &rank in self.slate.iter().rev() {
             if is_protected(rank.1) {
                 protected.push((rank.1, value_of(rank)));
@@ -128,20 +129,23 @@ impl Contest {
     ) -> [f64; 2] {
         // A track can have thousands of campaigns, so only the highest of its adjacent bids is sorted.
         let rivals = bids.chunk_by(|a, b| a.candidate == b.candidate);
-        let highest =
+        let best_bids =
             rivals.filter_map(|rivals| rivals.iter().max_by(|a, b| a.score.total_cmp(&b.score).then(b.prevails(a))));
-        let mut highest: Vec<(f64, Bid)> = highest.map(|bid| (boosted(relevances, bid), *bid)).collect();
-        highest.sort_unstable_by_key(|(value, bid)| rank(bid.candidate, *value));
+        let mut highest: Vec<(Rank, &Bid)> = Vec::with_capacity(bids.len().min(relevances.len()));
+        highest.extend(best_bids.map(|bid| (rank(bid.candidate, boosted(relevances, bid)), bid)));
+        highest.sort_unstable_by_key(|(rank, _)| *rank);
+        let highest = highest.iter().map(|(rank, bid)| (value_of(*rank), **bid));
 
         let Self { winners, winner_positions, rising, contested, keeps_out, .. } = self;
         let earlier = winners.len();
+        winners.reserve(highest.len().min(room.saturating_sub(earlier)));
         let mut displaceable = displaceable.peekable();
-        let contenders = highest.iter().filter(|(_, bid)| winner_positions[bid.candidate as usize].is_none());
+        let contenders = highest.clone().filter(|(_, bid)| winner_positions[bid.candidate as usize].is_none());
         let pairs = contenders.zip(&rising[earlier..]).take(room.saturating_sub(earlier));
         let unhindered = pairs.take_while(|((value, _), relevance)| value > *relevance).count();
         let mut last_in = f64::INFINITY;
         let mut best_out = 0.0f64;
-        for &(value, bid) in &highest {
+        for (value, bid) in highest {
             if winner_positions[bid.candidate as usize].is_some() {
                 continue;
             }
@@ -342,7 +346,9 @@ impl Contest {
         let mut entering: Vec<Rank> = played.iter().map(|bid| rank(bid.candidate, boosted(relevances, bid))).collect();
         entering.sort_unstable();
         let mut entering = entering.into_iter().map(|(_, position)| position);
-        positions.into_iter().filter_map(|(_, staying)| staying.or_else(|| entering.next())).collect()
+        let mut slate = Vec::with_capacity(positions.len());
+        slate.extend(positions.iter().filter_map(|(_, staying)| staying.or_else(|| entering.next())));
+        slate
     }
 }
 

@@ -96,7 +96,7 @@ impl Auction {
         paid: &[Bid],
         opt_ins: &[Bid],
     ) -> (Contest, Vec<(u32, usize)>) {
-        let mut protected = Vec::new();
+        let mut protected = Vec::with_capacity(request.organic.length().min(request.tracks.len()));
         let mut is_protected = |position: u32, counts: &dyn Fn(&Cell) -> bool| {
             let protects = |cell: &Cell| {
                 counts(cell)

@@ -28,7 +28,7 @@ use crate::{
 /// The candidates that are counted for each request, on average. This bounds the cost of a score.
 const CANDIDATES_PER_REQUEST: f32 = 40.0;
 /// The most candidates that a node counts in a second, on average over [`DEMAND_MS`]. This bounds the cost of a busy node.
-const CANDIDATES_PER_S: f32 = 8_000.0;
+const CANDIDATES_PER_S: f32 = 4_000.0;
 const DEMAND_MS: f32 = 10_000.0;
 /// The weight of a request grows by one each time a window has this many more samples. A busy node then spends less, and
 /// the sums stay small enough for their 24 bits.

@@ -9,23 +9,21 @@ use std::ops::Range;
 use andante_actor::cell::track_key;
 use andante_api::{hold_out, v1};
 use bytes::Bytes;
-use prost::{DecodeError, Message, decode_length_delimiter};
+use prost::{DecodeError, Message};
 
+use super::{
+    given_history::GivenHistory,
+    wire::{DELIMITED, DOUBLE, VARINT, delimited, key, long_key},
+};
 use crate::tokens::ClaimOptions;
-
-/// The first byte of a field on the wire, which holds its number and its wire type.
-const fn key(number: u8, wire_type: u8) -> u8 {
-    (number << 3) | wire_type
-}
-
-const VARINT: u8 = 0;
-const DOUBLE: u8 = 1;
-const DELIMITED: u8 = 2;
 
 /// The fields of `ScoreRequest` and `BuildSlateRequest` that hold candidates.
 const CANDIDATES: u8 = key(5, DELIMITED);
 const TRACK_IDS: u8 = key(10, DELIMITED);
 const RELEVANCES: u8 = key(11, DELIMITED);
+/// The history in each of the two requests.
+const SLATE_HISTORY: [u8; 2] = long_key(17, DELIMITED);
+const SCORE_HISTORY: [u8; 2] = long_key(22, DELIMITED);
 /// The fields of `Candidate`.
 const TRACK_ID: u8 = key(1, DELIMITED);
 const RELEVANCE: u8 = key(2, DOUBLE);
@@ -36,7 +34,7 @@ const CANDIDATE_BYTES: usize = 20;
 /// A score request whose candidates are in flat lists. It is not validated yet.
 #[derive(Debug, Default)]
 pub struct ScoreCall {
-    /// All fields except `candidates`, `track_ids` and `relevances`, which are empty here.
+    /// All fields except `candidates`, `track_ids`, `relevances` and `history`, which are empty here.
     pub fields: v1::ScoreRequest,
     /// A buffer with the track ids of both forms.
     buffer: Bytes,
@@ -48,6 +46,8 @@ pub struct ScoreCall {
     pub relevances: Vec<f64>,
     /// The number of entries in `candidates`.
     pub messages: usize,
+    /// The listener's recent promotions, if the request has them.
+    pub history: Option<GivenHistory>,
 }
 
 /// A request for a finished slate. It is not validated yet.
@@ -70,7 +70,7 @@ pub struct SlateCall {
 impl SlateCall {
     /// Decodes a `BuildSlateRequest`.
     pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
-        if let Some((lists, fields)) = ScoreCall::decode_lists::<v1::BuildSlateRequest>(&message) {
+        if let Some((lists, fields)) = ScoreCall::decode_lists::<v1::BuildSlateRequest>(&message, SLATE_HISTORY) {
             let call = Self::new(fields, |fields| ScoreCall { fields, buffer: message.clone(), ..lists });
             if call.score.has_flat_lists_only() {
                 return Ok(call);
@@ -127,18 +127,18 @@ impl ScoreCall {
 
     /// Fills in everything but the buffer. Returns `None` if the message is invalid or its encoding is unusual.
     fn decode_usual(message: &[u8]) -> Option<Self> {
-        let (lists, fields) = Self::decode_lists(message)?;
+        let (lists, fields) = Self::decode_lists(message, SCORE_HISTORY)?;
         Some(Self { fields, ..lists }).filter(Self::has_flat_lists_only)
     }
 
-    /// A candidate in an unusual encoding goes to the generated decoder, and is then missing from the flat lists.
+    /// A candidate or a history in an unusual encoding goes to the generated decoder, and is then missing from the flat lists.
     fn has_flat_lists_only(&self) -> bool {
-        let v1::ScoreRequest { candidates, track_ids, relevances, .. } = &self.fields;
-        candidates.is_empty() && track_ids.is_empty() && relevances.is_empty()
+        let v1::ScoreRequest { candidates, track_ids, relevances, history, .. } = &self.fields;
+        candidates.is_empty() && track_ids.is_empty() && relevances.is_empty() && history.is_none()
     }
 
     /// Fills in the flat lists, and returns them beside the other fields of the message.
-    fn decode_lists<Fields: Message + Default>(message: &[u8]) -> Option<(Self, Fields)> {
+    fn decode_lists<Fields: Message + Default>(message: &[u8], history_key: [u8; 2]) -> Option<(Self, Fields)> {
         let mut fields = Fields::default();
         let expected = message.len() / CANDIDATE_BYTES;
         let mut call = Self {
@@ -171,6 +171,10 @@ impl ScoreCall {
                     call.relevances.extend(doubles.iter().copied().map(f64::from_le_bytes));
                     continue;
                 }
+                _ if field.starts_with(&history_key) && call.history.is_none() => {
+                    call.history = Some(GivenHistory::decode_usual(value)?);
+                    continue;
+                }
                 _ => {
                     fields.merge(&field[..field.len() - rest.len()]).ok()?;
                     continue;
@@ -201,19 +205,6 @@ impl ScoreCall {
     }
 }
 
-/// Splits off a value that begins with its length.
-#[inline]
-fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let length = match **rest {
-        [length @ ..0x80, ..] => {
-            *rest = &rest[1..];
-            length.into()
-        }
-        _ => decode_length_delimiter(&mut *rest).ok()?,
-    };
-    rest.split_off(..length)
-}
-
 /// The track id and the relevance of an encoded `Candidate`. Encoders leave out a relevance of 0.
 #[inline]
 fn candidate(message: &[u8]) -> Option<(&[u8], f64)> {
@@ -241,11 +232,12 @@ impl From<&v1::ScoreRequest> for ScoreCall {
                 track_ids: Vec::new(),
                 relevances: Vec::new(),
                 skipped_track_ids: request.skipped_track_ids.clone(),
-                history: request.history.clone(),
+                history: None,
                 ..*request
             },
             relevances: candidates.iter().map(|each| each.relevance).chain(relevances.iter().copied()).collect(),
             messages: candidates.len(),
+            history: request.history.as_ref().map(GivenHistory::from),
             ..Self::default()
         };
         let mut buffer = Vec::new();
@@ -264,7 +256,7 @@ mod tests {
     use super::*;
 
     /// Everything that the router reads. Validation refuses a mix of both forms, so its order does not matter.
-    fn content(call: &ScoreCall) -> (Vec<u8>, Vec<&str>, Vec<u64>, usize) {
+    fn content(call: &ScoreCall) -> (Vec<u8>, Vec<&str>, Vec<u64>, usize, Option<&GivenHistory>) {
         let mut ids: Vec<&str> = (0..call.ids.len()).map(|position| call.track_id(position)).collect();
         assert!(ids.iter().map(track_key).eq(call.tracks.iter().copied()));
         let mut relevances: Vec<u64> = call.relevances.iter().map(|relevance| (relevance + 0.0).to_bits()).collect();
@@ -272,14 +264,19 @@ mod tests {
             ids.sort_unstable();
             relevances.sort_unstable();
         }
-        (call.fields.encode_to_vec(), ids, relevances, call.messages)
+        (call.fields.encode_to_vec(), ids, relevances, call.messages, call.history.as_ref())
     }
 
     fn request() -> impl Strategy<Value = v1::ScoreRequest> {
         let text = || prop::collection::vec(any::<char>(), 1..70).prop_map(String::from_iter);
         let candidates = prop::collection::vec((text(), prop_oneof![Just(0.0), -1.0..1e7f64]), 0..20);
-        (text(), candidates, any::<(bool, u64, bool)>()).prop_map(
-            |(model, candidates, (is_packed, hold_ms, offers))| {
+        let history = prop::option::of(prop::collection::vec(any::<(u16, u64)>(), 0..20));
+        (text(), candidates, history, any::<(bool, u64, bool)>()).prop_map(
+            |(model, candidates, history, (is_packed, hold_ms, offers))| {
+                let history = history.map(|entries| {
+                    let (campaigns, times_ms) = entries.into_iter().map(|(name, ms)| (name.to_string(), ms)).unzip();
+                    v1::PromotionHistory { campaigns, times_ms }
+                });
                 let slate_length = hold_ms as u32;
                 let cutoff = (hold_ms % 3) as f64;
                 let skipped_track_ids = vec![model.clone(); usize::from(offers)];
@@ -290,6 +287,7 @@ mod tests {
                     slate_length,
                     cutoff,
                     skipped_track_ids,
+                    history,
                     ..Default::default()
                 };
                 if is_packed {
@@ -323,6 +321,13 @@ mod tests {
             let decoded = ScoreCall { buffer, ..decoded };
             let expected = ScoreCall::from(&request);
             prop_assert_eq!(content(&decoded), content(&expected));
+        }
+
+        #[test]
+        fn a_request_for_a_slate_has_its_history_in_another_field(request in request()) {
+            let request = v1::BuildSlateRequest::like(request);
+            let (lists, _) = ScoreCall::decode_lists::<v1::BuildSlateRequest>(&request.encode_to_vec(), SLATE_HISTORY).unwrap();
+            prop_assert_eq!(lists.history, request.history.as_ref().map(GivenHistory::from));
         }
 
         #[test]

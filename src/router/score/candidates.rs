@@ -97,17 +97,17 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is on the stack and so empty that most lookups need one probe.
+/// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is so empty that most lookups need one probe.
 fn repeats(tracks: &[u64]) -> Vec<(usize, usize)> {
-    const SLOTS: usize = (CANDIDATES_MAX * 8).next_power_of_two();
     const FREE: u16 = u16::MAX;
     assert!(tracks.len() <= CANDIDATES_MAX, "the request was validated");
-    let mut table = [FREE; SLOTS];
+    let mut table = vec![FREE; (4 * tracks.len()).next_power_of_two()];
+    let last_slot = table.len() - 1;
     let mut repeats = Vec::new();
     for (position, track) in tracks.iter().enumerate() {
-        let mut slot = *track as usize % SLOTS;
+        let mut slot = *track as usize & last_slot;
         while table[slot] != FREE && tracks[usize::from(table[slot])] != *track {
-            slot = (slot + 1) % SLOTS;
+            slot = (slot + 1) & last_slot;
         }
         match table[slot] {
             FREE => table[slot] = position as u16,

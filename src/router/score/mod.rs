@@ -17,6 +17,7 @@ mod explain;
 mod fanout;
 mod for_peers;
 mod forecast_counts;
+mod given_history;
 mod local;
 mod log_records;
 mod measure;
@@ -29,5 +30,6 @@ mod slate;
 mod slate_reply;
 mod take;
 mod winners;
+mod wire;
 
 pub use self::call::{ScoreCall, SlateCall};

@@ -57,7 +57,7 @@ impl Router {
                 }
             }
         }
-        let history = self.history_of(request.history.as_ref());
+        let history = call.history.as_ref().and_then(|given| self.history_of(given.campaigns(), &given.times_ms));
         let part = match self.score_locally(Asked { call, slate, surface, history: history.as_ref() }, deadline) {
             LocalScore::Complete(reply) => return reply,
             LocalScore::Partial(part) => part,

@@ -114,7 +114,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         let is_dry_run = self.request.dry_run;
         let mut runs = Runs::of(&self.lists, self.needs_preload);
         match &mut self.auction {
-            Some(auction) => auction.cell_bids.reserve(runs.bids()),
+            Some(auction) => auction.reserve(runs.bids()),
             None => bids.reserve(runs.bids()),
         }
         while let Some(Run { candidate: i, first_entry, entries }) = runs.next(|candidate, cell| {

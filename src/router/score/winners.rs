@@ -84,6 +84,7 @@ impl Placing {
         if scoring.takes_tokens() && !bids.is_empty() {
             placing.claim.options = scoring.claims.unwrap_or_default();
             placing.claim.history = scoring.query.history.cloned();
+            placing.tokens.reserve(bids.len().min(room));
         }
         if placing.awarded.is_some() && scoring.takes_tokens() {
             placing.untried = bids;

@@ -67,7 +67,10 @@ impl Router {
         let v1::ClaimRequest { hold_out, hold_out_share, hold_ms, .. } = *request;
         let measures_lift = hold_out || request.measures_lift || hold_out_share > 0.0;
         let options = ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, for_peer: false };
-        let mut claim = Claim { options, history: self.history_of(request.history.as_ref()), signed: &request.quotes };
+        let given = request.history.as_ref();
+        let history =
+            given.and_then(|given| self.history_of(given.campaigns.iter().map(String::as_str), &given.times_ms));
+        let mut claim = Claim { options, history, signed: &request.quotes };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
         let mut first_positions = BTreeMap::new();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use andante_api::v1;
 use andante_base::feature;
 use andante_campaign::{guardrails::History, token::campaign_key};
 
@@ -10,9 +9,9 @@ use crate::{peer::v1 as peer, router::Router};
 
 impl Router {
     /// The history in which a valid request's frequency caps are counted. Older programs would not understand its tokens.
-    pub(crate) fn history_of(&self, given: Option<&v1::PromotionHistory>) -> Option<History> {
-        let given = given.filter(|_| self.feature_level() >= feature::LISTENER_HISTORY)?;
-        Some(given.campaigns.iter().map(|name| campaign_key(name)).zip(given.times_ms.iter().copied()).collect())
+    pub(crate) fn history_of<'a>(&self, campaigns: impl Iterator<Item = &'a str>, times_ms: &[u64]) -> Option<History> {
+        let promotions = campaigns.map(campaign_key).zip(times_ms.iter().copied());
+        (self.feature_level() >= feature::LISTENER_HISTORY).then(|| promotions.collect())
     }
 }
 

@@ -156,7 +156,9 @@ impl ShardSet {
 
     /// All of them, in order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = ShardId> + '_ {
-        (0..MAX_SHARDS).map(ShardId).filter(|shard| self.has(*shard))
+        // Each request reads the stale shards, of which there are usually none.
+        let end = if self.is_empty() { 0 } else { MAX_SHARDS };
+        (0..end).map(ShardId).filter(|shard| self.has(*shard))
     }
 }
 

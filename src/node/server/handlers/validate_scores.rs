@@ -55,11 +55,10 @@ fn check_pins(bad: &mut Violations, call: &SlateCall) {
 }
 
 /// Checks a history, and names only its first invalid entry. A time in another unit would silently disable a cap.
-fn check_history(bad: &mut Violations, history: Option<&v1::PromotionHistory>) {
-    let Some(v1::PromotionHistory { campaigns, times_ms }) = history else { return };
+fn check_history<'a>(bad: &mut Violations, mut campaigns: impl ExactSizeIterator<Item = &'a str>, times_ms: &[u64]) {
     let why = || format!("must have as many entries as `campaigns` ({}), but has {}", campaigns.len(), times_ms.len());
     bad.check(campaigns.len() == times_ms.len(), || "history.times_ms".into(), why);
-    if let Some(i) = campaigns.iter().position(|name| !is_name(name)) {
+    if let Some(i) = campaigns.position(|name| !is_name(name)) {
         let why = || {
             format!(
                 "must be the `campaign` of a placement, with 1 to {NAME_BYTES_MAX} lowercase letters, digits, dots, underscores or hyphens"
@@ -94,7 +93,9 @@ fn violations(call: &ScoreCall) -> Violations {
     bad.check(*arm <= ARM_MAX, || "arm".into(), || format!("must be at most {ARM_MAX}, but is {arm}"));
     let count = check_candidates(&mut bad, call);
     check_slate(&mut bad, &call.fields);
-    check_history(&mut bad, call.fields.history.as_ref());
+    if let Some(history) = &call.history {
+        check_history(&mut bad, history.campaigns(), &history.times_ms);
+    }
     let why = "can't be combined with `offers` or `slots`, because a dry run is a preview";
     bad.check(!call.fields.dry_run || (!*offers && *slots == 0), || "dry_run".into(), || why.into());
     if *offers {
@@ -191,7 +192,9 @@ pub(crate) fn claim(request: &v1::ClaimRequest) -> Result<(), Vec<FieldViolation
     );
     check_share(&mut bad, request.hold_out_share);
     check_hold(&mut bad, request.hold_ms);
-    check_history(&mut bad, request.history.as_ref());
+    if let Some(history) = &request.history {
+        check_history(&mut bad, history.campaigns.iter().map(String::as_str), &history.times_ms);
+    }
     bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.finish()
 }

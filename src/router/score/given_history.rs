@@ -1,0 +1,67 @@
+//! The history of a score request in the form that the router reads.
+//!
+//! The generated decoder allocates a string for each promotion. With thirty of them, that takes a tenth of a slate's time.
+
+use std::ops::Range;
+
+use andante_api::v1;
+use prost::encoding::decode_varint;
+
+use super::wire::{DELIMITED, delimited, key};
+
+/// The fields of `PromotionHistory`.
+const CAMPAIGNS: u8 = key(1, DELIMITED);
+const TIMES_MS: u8 = key(2, DELIMITED);
+/// Few promotions take fewer bytes than this on the wire.
+const PROMOTION_BYTES: usize = 16;
+
+/// A listener's promotions as the caller gave them. They are not validated yet.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct GivenHistory {
+    /// The names of all campaigns in a row, and where each one lies.
+    names: String,
+    places: Vec<Range<usize>>,
+    /// The time of each promotion.
+    pub times_ms: Vec<u64>,
+}
+
+impl GivenHistory {
+    /// Decodes a `PromotionHistory`. Returns `None` if it is invalid or its encoding is unusual.
+    pub(super) fn decode_usual(mut message: &[u8]) -> Option<Self> {
+        let expected = message.len() / PROMOTION_BYTES;
+        let mut names = Vec::with_capacity(message.len());
+        let mut places = Vec::with_capacity(expected);
+        let mut times_ms = Vec::with_capacity(expected);
+        while let Some(&key @ (CAMPAIGNS | TIMES_MS)) = message.first() {
+            message = &message[1..];
+            let mut value = delimited(&mut message)?;
+            if key == CAMPAIGNS {
+                places.push(names.len()..names.len() + value.len());
+                names.extend_from_slice(value);
+                continue;
+            }
+            while !value.is_empty() {
+                times_ms.push(decode_varint(&mut value).ok()?);
+            }
+        }
+        // Every valid name is ASCII.
+        let names = String::from_utf8(names).ok().filter(|names| names.is_ascii())?;
+        message.is_empty().then_some(Self { names, places, times_ms })
+    }
+
+    /// The campaign of each promotion.
+    pub fn campaigns(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.places.iter().map(|place| &self.names[place.clone()])
+    }
+}
+
+impl From<&v1::PromotionHistory> for GivenHistory {
+    fn from(history: &v1::PromotionHistory) -> Self {
+        let mut given = Self { times_ms: history.times_ms.clone(), ..Self::default() };
+        for name in &history.campaigns {
+            given.places.push(given.names.len()..given.names.len() + name.len());
+            given.names.push_str(name);
+        }
+        given
+    }
+}
