@@ -13,7 +13,7 @@ use std::sync::Arc;
 use andante_base::{clock::NodeClock, feature, metrics::Metrics, surface_list::CachedNames, work::Workload};
 use andante_campaign::proto;
 use andante_cluster::{
-    ShardId,
+    NodeId, ShardId,
     env::{Backoff, queue_capacity},
     host::{Host, ProposeError},
     mutant,
@@ -67,6 +67,7 @@ struct Queued {
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::Sender<Queued>,
+    node_id: NodeId,
     clock: Arc<NodeClock>,
 }
 
@@ -83,7 +84,7 @@ impl Proposer {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
         let target = Target { host, shard, clock: clock.clone(), metrics, surfaces: CachedNames::default() };
         (
-            Self { queue, clock },
+            Self { queue, node_id: target.host.identity().node_id, clock },
             target.host.clone().tasks().vital("propose_outcomes", run(target, workload, spacing, jobs)),
         )
     }
@@ -92,7 +93,8 @@ impl Proposer {
     /// is unknown.
     pub async fn settle(&self, outcomes: Vec<proto::Outcome>, urgency: Urgency, deadline: Instant) -> SettleResult {
         let (job, result) = Job::new(outcomes, deadline);
-        let patient_until = (urgency == Urgency::Patient).then(|| patience::next_entry(self.clock.now_ms()));
+        let patient_until =
+            (urgency == Urgency::Patient).then(|| patience::next_entry(self.node_id, self.clock.now_ms()));
         match self.queue.try_send(Queued { job, urgency, patient_until }) {
             Ok(()) => result.await,
             Err(mpsc::error::TrySendError::Full(_)) => SettleResult::NotApplied("too many outcomes queued".into()),

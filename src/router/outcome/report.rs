@@ -83,7 +83,9 @@ impl Router {
         let urgency = if request.flush { Urgency::Immediate } else { Urgency::Unstated };
         let settled = join_all(groups.into_iter().map(|(shard, Group { positions, outcomes })| {
             let settled = match waits {
-                true => Either::Left(self.collector.hold(shard, outcomes, deadline)),
+                true => {
+                    Either::Left(self.collector.hold(shard, self.topology.shards.leader(shard), outcomes, deadline))
+                }
                 false => Either::Right(self.settler.settle(shard, outcomes, urgency, deadline)),
             };
             settled.map(|settled| (positions, settled))
@@ -130,8 +132,9 @@ impl Router {
         // The claim of a hold-out has freed its money already.
         if !fields.is_hold_out() {
             let outcome = proto::Outcome { kind: Kind::NotUsed.into(), ..outcome_of(&fields, seal_of(token)) };
-            self.collector
-                .post(self.topology.host.shard_of(fields.campaign), feature::outcome(self.feature_level(), outcome));
+            let shard = self.topology.host.shard_of(fields.campaign);
+            let leader = self.topology.shards.leader(shard);
+            self.collector.post(shard, leader, feature::outcome(self.feature_level(), outcome));
         }
     }
 }

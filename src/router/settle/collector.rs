@@ -10,7 +10,7 @@ use andante_actor::shard::{
 };
 use andante_base::clock::NodeClock;
 use andante_campaign::proto::Outcome;
-use andante_cluster::{ShardId, env::queue_capacity};
+use andante_cluster::{NodeId, ShardId, env::queue_capacity};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tokio::{
@@ -38,7 +38,10 @@ pub(crate) struct Collector {
 
 #[derive(Default)]
 struct State {
-    held: Option<Held>,
+    /// The outcomes that wait, by the leader of their shards.
+    held: BTreeMap<NodeId, Held>,
+    /// Their number.
+    outcomes: usize,
     /// The outcomes that are on their way to a log.
     in_flight: usize,
 }
@@ -46,16 +49,17 @@ struct State {
 /// The outcomes that leave together.
 struct Held {
     jobs: BTreeMap<ShardId, Vec<Job>>,
-    outcomes: usize,
     departure: Instant,
     /// Whether they may also wait on their leaders.
     urgency: Urgency,
 }
 
-impl Held {
+impl State {
     fn hurry(&mut self) {
-        self.departure = Instant::now();
-        self.urgency = Urgency::Immediate;
+        for held in self.held.values_mut() {
+            held.departure = Instant::now();
+            held.urgency = Urgency::Immediate;
+        }
     }
 }
 
@@ -64,41 +68,45 @@ impl Collector {
         Arc::new(Self { clock, state: Mutex::default(), rescheduled: Notify::new() })
     }
 
-    /// Holds outcomes of authenticated tokens of one shard. They are settled even if the result is dropped.
+    /// Holds outcomes of authenticated tokens of one shard. They are settled even if the result is dropped. The shard's
+    /// `leader` decides only when they leave.
     pub(crate) fn hold(
         &self,
         shard: ShardId,
+        leader: Option<NodeId>,
         outcomes: Vec<Outcome>,
         deadline: Instant,
     ) -> impl Future<Output = SettleResult> + use<> {
         let (job, result) = Job::new(outcomes, deadline);
         let mut state = self.state.lock();
-        let held = state.held.get_or_insert_with(|| {
+        state.outcomes += job.size();
+        let leader = leader.unwrap_or_default();
+        let held = state.held.entry(leader).or_insert_with(|| {
             self.rescheduled.notify_one();
-            let departure = patience::next_departure(self.clock.now_ms());
-            Held { jobs: BTreeMap::new(), outcomes: 0, departure, urgency: Urgency::Patient }
+            let departure = patience::next_departure(leader, self.clock.now_ms());
+            Held { jobs: BTreeMap::new(), departure, urgency: Urgency::Patient }
         });
-        held.outcomes += job.size();
         held.jobs.entry(shard).or_default().push(job);
-        if held.urgency == Urgency::Patient && held.outcomes >= queue_capacity(ENOUGH_OUTCOMES) {
-            held.hurry();
+        if held.urgency == Urgency::Patient && state.outcomes >= queue_capacity(ENOUGH_OUTCOMES) {
+            state.hurry();
             self.rescheduled.notify_one();
         }
         result
     }
 
     /// Holds an outcome that has no caller, unless too many are unsettled.
-    pub(crate) fn post(&self, shard: ShardId, outcome: Outcome) {
+    pub(crate) fn post(&self, shard: ShardId, leader: Option<NodeId>, outcome: Outcome) {
         let has_room = self.state.lock().in_flight < UNSETTLED_MAX;
         if has_room {
-            drop(self.hold(shard, vec![outcome], Instant::now() + POST_TIMEOUT));
+            drop(self.hold(shard, leader, vec![outcome], Instant::now() + POST_TIMEOUT));
         }
     }
 
     /// Ends the wait of the outcomes that are held now.
     pub(crate) fn flush(&self) {
-        if let Some(held) = &mut self.state.lock().held {
-            held.hurry();
+        let mut state = self.state.lock();
+        if !state.held.is_empty() {
+            state.hurry();
             self.rescheduled.notify_one();
         }
     }
@@ -106,18 +114,18 @@ impl Collector {
     /// Whether every outcome has its result.
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state.lock();
-        state.held.is_none() && state.in_flight == 0
+        state.held.is_empty() && state.in_flight == 0
     }
 
     /// Sends the outcomes when they are due, until the task is aborted.
     pub(crate) async fn run(self: Arc<Self>, settler: Arc<Settler>) {
         let mut sending = FuturesUnordered::new();
         loop {
-            let departure = self.state.lock().held.as_ref().map(|held| held.departure);
+            let departure = self.state.lock().held.values().map(|held| held.departure).min();
             tokio::select! {
                 biased;
                 () = sleep_until(departure.unwrap_or_else(Instant::now)), if departure.is_some() => {
-                    let batches = self.depart();
+                    let batches = self.depart(Instant::now());
                     sending.extend(batches.into_iter().map(|(shard, batch, urgency)| send(&settler, shard, batch, urgency)));
                 }
                 Some(outcomes) = sending.next() => self.state.lock().in_flight -= outcomes,
@@ -126,15 +134,17 @@ impl Collector {
         }
     }
 
-    /// Takes the held outcomes, as batches with their shards and their urgency.
-    fn depart(&self) -> Vec<(ShardId, Batch, Urgency)> {
-        let mut state = self.state.lock();
-        let Some(Held { jobs, urgency, .. }) = state.held.take() else { return Vec::new() };
+    /// Takes the outcomes that are due by now, as batches with their shards and their urgency.
+    fn depart(&self, now: Instant) -> Vec<(ShardId, Batch, Urgency)> {
+        let State { held, outcomes, in_flight } = &mut *self.state.lock();
         let mut batches = Vec::new();
-        for (shard, jobs) in jobs {
-            for batch in Batch::divide(jobs) {
-                state.in_flight += batch.size();
-                batches.push((shard, batch, urgency));
+        for (_, Held { jobs, urgency, .. }) in held.extract_if(.., |_, held| held.departure <= now) {
+            for (shard, jobs) in jobs {
+                *outcomes -= jobs.iter().map(Job::size).sum::<usize>();
+                for batch in Batch::divide(jobs) {
+                    *in_flight += batch.size();
+                    batches.push((shard, batch, urgency));
+                }
             }
         }
         batches
@@ -162,7 +172,10 @@ mod tests {
     async fn outcomes_leave_at_once_after_a_flush_or_when_there_are_enough_and_posts_are_bounded() {
         let settings = SettingsInForce::new(VersionedSettings { settings: ClusterSettings::default(), revision: 1 });
         let collector = Collector::new(Arc::new(NodeClock::new(Arc::new(SystemClock::default()), settings)));
-        let post = |count| (0..count).for_each(|at| collector.post(ShardId(at as u32 % 2), Outcome::default()));
+        let latest = Instant::now() + Duration::from_millis(patience::WAIT_MAX_MS);
+        let post = |count| {
+            (0..count).for_each(|at| collector.post(ShardId(at as u32 % 2), Some(at as NodeId % 2), Outcome::default()))
+        };
         for (count, flushes, waits) in
             [(ENOUGH_OUTCOMES - 1, false, true), (ENOUGH_OUTCOMES, false, false), (1, true, false)]
         {
@@ -170,14 +183,15 @@ mod tests {
             if flushes {
                 collector.flush();
             }
-            let departure = collector.state.lock().held.as_ref().unwrap().departure;
-            assert_eq!(departure > Instant::now(), waits, "{count} {flushes}");
-            let batches = collector.depart();
+            let mut batches = collector.depart(Instant::now());
+            assert_eq!(batches.is_empty(), waits, "{count} {flushes}");
+            batches.extend(collector.depart(latest));
             assert!(batches.iter().all(|(_, _, urgency)| (*urgency == Urgency::Patient) == waits));
             assert_eq!(batches.iter().map(|(_, batch, _)| batch.size()).sum::<usize>(), count);
         }
         collector.state.lock().in_flight = UNSETTLED_MAX;
         post(1);
-        assert!(collector.depart().is_empty());
+        assert!(collector.depart(latest).is_empty());
+        assert_eq!(collector.state.lock().outcomes, 0);
     }
 }

@@ -266,7 +266,7 @@ impl Router {
                 issued_s: u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX),
                 ..Outcome::default()
             };
-            self.collector.post(cell.shard.id, claimed);
+            self.collector.post(cell.shard.id, self.topology.shards.leader(cell.shard.id), claimed);
         }
         let origin = Origin {
             surface,
