@@ -261,8 +261,9 @@ impl<'a> Solver<'a> {
         // Suggested tracks are promoted one at a time, so they change nothing.
         let acts = |bidder: usize| state.is_present[bidder] && (question != Question::Suggestion || bidder >= asked);
         let round = |bidder: usize| 1 + u8::from(self.bidders[bidder].is_opt_in);
-        let protects = |bidder: usize| match acts(bidder) && self.is_protected[bidder] {
-            true if protects_rivals || bidder < asked => round(bidder),
+        // Without the protection of rivals, a campaign protects its tracks only in the slates that it bids for.
+        let protects = |bidder: usize, bids: &[Bid]| match acts(bidder) && self.is_protected[bidder] {
+            true if protects_rivals || bids.iter().any(|bid| bid.bidder == bidder) => round(bidder),
             true => 2,
             false => u8::MAX,
         };
@@ -284,6 +285,7 @@ impl<'a> Solver<'a> {
         for slate in &self.replay.slates {
             let source = &self.sources[slate.source];
             let limited = |bid: &Bid, boost: f32| self.limited(state, (bid.bidder, slate.source), boost, bid.spread);
+            let protects = |bidder: usize| protects(bidder, &slate.bids);
             slate.play(rounds, protects, |bid| (round(bid.bidder), limited(bid, wanted(bid))), &mut played);
             slate.probe(&played, &mut needs[slate.source]);
             let weight = source.share / source.counted.slates.len() as f64;

@@ -280,6 +280,19 @@ fn campaigns_and_opt_ins_get_what_the_limit_on_listener_cost_allows() {
 }
 
 #[test]
+fn the_campaigns_of_one_sheet_displace_each_other_unless_rivals_are_protected() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SLATE);
+    let mut market = world.market((0..TRACKS / 2).map(|number| world.campaign([2 * number], 4_000)).collect());
+    let evidence = world.evidence();
+    let [protected, unprotected] = [true, false].map(|protects_rivals| {
+        market.protects_rivals = protects_rivals;
+        predict(&evidence, &market).predictions.iter().map(expected).sum::<f64>()
+    });
+    assert!(unprotected > 1.2 * protected, "{unprotected} against {protected}");
+}
+
+#[test]
 fn equal_requests_get_a_part_of_their_plays_if_each_of_them_would_exceed_the_displaced_share() {
     for relevance in [0.7, 0.75, 0.78, 0.79] {
         let world = World::of_equal_requests(&[1.0, 0.9, 0.8, relevance]);
