@@ -9,8 +9,8 @@ COPY . .
 ENV RUSTFLAGS="-C target-feature=+crt-static"
 # The build does not see the folder .git, so `andante --version` shows a commit only if you pass it.
 ARG ANDANTE_COMMIT
-RUN cargo build --locked --release -p andante --target "$(rustc --print host-tuple)" \
-    && install -D -t /image target/*/release/andante \
+RUN cargo build --locked --profile dist -p andante --target "$(rustc --print host-tuple)" \
+    && install -D -t /image target/*/dist/andante \
     && install -D -m 644 -t /image/etc/ssl/certs /etc/ssl/certs/ca-certificates.crt \
     && mkdir /image/data \
     && mkdir -m 1777 /image/tmp

@@ -131,10 +131,10 @@ jobs:
           deploy/package-clients target/assets
       - name: Build the program and the Debian package
         run: |
-          cargo build --locked --release -p andante
-          package=$(deploy/package target/release/andante)
+          cargo build --locked --profile dist -p andante
+          package=$(deploy/package target/dist/andante)
           cp "$package" target/assets/
-          tar -czf "target/assets/andante-$GITHUB_REF_NAME-$(uname -m)-linux.tar.gz" LICENSE -C target/release andante
+          tar -czf "target/assets/andante-$GITHUB_REF_NAME-$(uname -m)-linux.tar.gz" LICENSE -C target/dist andante
           cd target/assets
           sha256sum andante* >SHA256SUMS
       - uses: actions/upload-artifact@v4

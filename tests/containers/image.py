@@ -44,7 +44,7 @@ def build() -> Path:
     """Compiles the program with the Dockerfile's own command."""
     subprocess.run(COMPILE, shell=True, check=True, cwd=REPOSITORY, env=os.environ | variables(BUILDING))
     target = REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target")
-    program = target / output("rustc", "--print", "host-tuple") / "release/andante"
+    program = target / output("rustc", "--print", "host-tuple") / "dist/andante"
     assert not libraries(program), f"{program} needs libraries that the image lacks"
     return program
 
@@ -65,7 +65,7 @@ class Image:
         assert copy, f"this check cannot follow COPY {settings['COPY']}"
         owner, source = copy.groups()
         self.files = folder / "image"
-        built = folder / "target/host/release/andante"
+        built = folder / "target/host/dist/andante"
         built.parent.mkdir(parents=True)
         built.symlink_to(program)
         for command in INSTALL:
