@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use andante_api::v1::CampaignSpec;
+use andante_api::v1::{BuildSlateRequest, CampaignSpec, PromotionHistory};
+use andante_base::rpc::Pool;
 use andante_campaign::proto;
 use andante_cluster::{env::Env, storage::memory::MemoryStores};
+use andante_router::SlateCall;
 use andante_server::node::{Node, NodeConfig};
 use andante_testkit::campaign;
 use andante_tools::{bench::Mix, load::Flow};
 use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 use dhat::HeapStats;
+use prost::{Message as _, bytes::Bytes};
 use tokio::time::{Duration, Instant, sleep, timeout};
 
 #[global_allocator]
@@ -26,6 +29,10 @@ const LIVE_MAX: usize = 9_100;
 /// Allocations for a request with twenty candidates of campaigns that deliver, and for all that follows from it. Making the
 /// request takes a hundred of them.
 const ALLOCATIONS_MAX: u64 = 350;
+
+/// Allocations for decoding and building a slate with a history, by its candidates. Two fifths of them have a campaign.
+const SLATE_ALLOCATIONS_MAX: [(usize, u64); 2] = [(50, 115), (500, 120)];
+const SLATES: u64 = 20;
 
 /// The value of a metric.
 fn metric(node: &Node, name: &str) -> u64 {
@@ -49,6 +56,22 @@ async fn each_keeps_at_most(bytes: usize, when: &str) {
     until(&format!("a campaign keeps {} bytes {when}, but the limit is {bytes}", each()), || each() <= bytes).await;
 }
 
+/// The average allocations of a slate. The clock stands still meanwhile, so the node does nothing in the background.
+async fn slate_allocations(node: &Node, mix: &Mix, now_ms: u64) -> u64 {
+    let history = PromotionHistory { campaigns: vec!["size-000001".into(); 30], times_ms: vec![now_ms; 30] };
+    let request =
+        |number| BuildSlateRequest { history: Some(history.clone()), ..BuildSlateRequest::like(mix.request(number)) };
+    let messages: Vec<Bytes> = (0..SLATES).map(|number| request(number).encode_to_vec().into()).collect();
+    let before = HeapStats::get().total_blocks;
+    for message in messages {
+        let call = SlateCall::decode(message).expect("decodes");
+        let permit = node.workload().admit_counted(Pool::Scores, 1).expect("has room");
+        let reply = node.router().build_slate(&call, permit, Instant::now() + PATIENCE).await;
+        assert!(reply.placements().next().is_some(), "nothing was placed");
+    }
+    (HeapStats::get().total_blocks - before) / SLATES
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let env = Env {
@@ -58,7 +81,8 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
         blocking: Arc::new(Inline),
         stores: Arc::new(MemoryStores::default()),
     };
-    let end_ms = env.clock.now_ms() + 7 * DAY_MS;
+    let start_ms = env.clock.now_ms();
+    let end_ms = start_ms + 7 * DAY_MS;
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut config = NodeConfig::new(dir.path());
     // The counts for forecasts grow with the candidates up to their own limit, whether or not there are campaigns.
@@ -93,4 +117,10 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     }
     let allocations = (HeapStats::get().total_blocks - before) / requests;
     assert!(allocations <= ALLOCATIONS_MAX, "{allocations} allocations for each request");
+
+    for (candidates, limit) in SLATE_ALLOCATIONS_MAX {
+        let mix = Mix { candidates, promoted: candidates * 2 / 5, slate_length: 10, flow: Flow::Slate, ..mix.clone() };
+        let allocations = slate_allocations(&node, &mix, start_ms).await;
+        assert!(allocations <= limit, "{allocations} allocations for a slate of {candidates} candidates");
+    }
 }

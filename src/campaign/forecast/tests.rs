@@ -666,6 +666,6 @@ fn a_busy_node_counts_a_bounded_number_of_candidates_in_each_second() {
             weights += weight;
         }
     }
-    assert!((7_000..9_000).contains(&(counted / 20)), "{counted}");
+    assert!((3_500..4_500).contains(&(counted / 20)), "{counted}");
     assert!((weights / 200_000.0 - 1.0).abs() < 0.06, "{weights}");
 }
