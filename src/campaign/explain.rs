@@ -17,6 +17,7 @@ pub use diagnosis::Diagnosis;
 pub(crate) use diagnosis::Money;
 pub use funnel::Funnel;
 pub use hindrances::Hindrances;
+pub(crate) use pace::LEAD_MAX;
 pub use pace::Pace;
 
 /// A campaign without candidates for this long has no traffic.
@@ -89,7 +90,7 @@ reasons! {
     LittleTraffic: "there is too little traffic to spend the budget",
     /// The placements are on plan, but the billings are not yet.
     AwaitsOutcomes: "its placements are on plan and are waiting for their outcomes",
-    /// Nothing blocks the campaign any more.
+    /// Nothing blocks the campaign any more, and it places and bills.
     CatchingUp: "nothing blocks the campaign now, and it is catching up with its plan",
     /// The flight has not begun.
     NotStarted: "the flight has not started",
@@ -103,6 +104,12 @@ reasons! {
     OnlyPreviews: "its tracks are scored only in previews, which cannot be billed; the caller should request offers",
     /// The placements are on plan only if reports come that may never come.
     AwaitsMissingReports: "it is behind its plan, and is keeping money for plays whose reports are missing",
+    /// No stage is known to block, but the campaign has had no placement lately.
+    NoPlacements: "it is behind its plan and has placed nothing lately, but has had too few candidates to show why",
+    /// The campaign places, but has had no billed play lately.
+    NoBillings: "it is behind its plan, and none of its recent placements has billed",
+    /// A new campaign with a late window has had no report yet.
+    AwaitsFirstReport: "its placements have had no report yet, which is normal only if plays come in a daily log",
 }
 
 impl LostReason {

@@ -116,6 +116,8 @@ pub struct Settings {
     pub price_micros: u64,
     /// Hold time of a token.
     pub hold_ms: u64,
+    /// Whether a token can still bill after that time.
+    pub has_late_window: bool,
     /// Candidates with a lower relevance are not promoted.
     pub relevance_floor: f64,
     /// Highest score.
@@ -137,6 +139,7 @@ impl From<&Spec> for Settings {
             daily_cap_micros: spec.daily_cap_micros,
             price_micros: spec.price_micros,
             hold_ms: spec.hold_ms,
+            has_late_window: spec.late_window_ms > 0,
             relevance_floor: spec.relevance_floor,
             boost_cap: spec.boost_cap,
             expected_billable_share: spec.expected_billable_share,
@@ -417,6 +420,9 @@ impl Pacer {
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
         // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more offers.
         self.claims.observe(input.wins(), input.takes + input.throttled, elapsed_ms, self.settings.flight_ms());
+        if input.billed > 0 || self.last.now_ms > 0 && settled_micros > self.last.settled_micros {
+            self.funnel.observe_billing(now_ms);
+        }
         self.last = LastStep { now_ms, settled_micros, open_micros, holds, day };
         if self.settings.goal == Goal::OptIn {
             self.uptake.observe(now_ms, input.floor_due, input.wins(), input.takes);
@@ -645,6 +651,7 @@ impl Pacer {
             unreported: Unreported { plays: self.plays(unreported_micros as f64) as f32, share: assumed_share },
             billable_share: self.share.mean(),
             running_ms: now_ms.saturating_sub(start_ms.max(plan_from_ms)),
+            has_late_window: self.settings.has_late_window,
         };
         let diagnose = match goal {
             Goal::Money(_) | Goal::Plays(_) => Diagnosis::new,

@@ -89,7 +89,17 @@ fn the_checklist_has_a_condition_for_every_reason_why_placements_are_lost() {
     let code = files.map(|file| fs::read_to_string(repository(file)).expect("reads")).concat();
     let words: Vec<&str> = code.split(|c: char| !c.is_alphanumeric()).collect();
     // These need no remedy, or the checklist reads them from the campaign instead of its diagnosis.
-    let others = [AwaitsOutcomes, AwaitsMissingReports, CatchingUp, NotStarted, Ended, BudgetExhausted];
+    let others = [
+        AwaitsOutcomes,
+        AwaitsMissingReports,
+        AwaitsFirstReport,
+        CatchingUp,
+        NoPlacements,
+        NoBillings,
+        NotStarted,
+        Ended,
+        BudgetExhausted,
+    ];
     for reason in LostReason::ALL.into_iter().filter(|reason| !others.contains(reason)) {
         assert!(words.contains(&format!("{reason:?}").as_str()), "the checklist lacks {reason:?}");
     }

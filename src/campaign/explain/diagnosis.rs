@@ -4,7 +4,7 @@
 //! cannot pay for the plan any more.
 
 use super::{Funnel, LostReason, pace::ON_PLAN_SHARE, projection::Unreported};
-use crate::{limits::USUAL_TRACK_MS, proto::Counters};
+use crate::{day::DAY_MS, limits::USUAL_TRACK_MS, proto::Counters};
 
 /// If too few candidates remain, every stage that loses this share blocks.
 const LOSS_SEVERE: f64 = 0.9;
@@ -16,6 +16,8 @@ const CONTESTS_LOST_MAX: f64 = 0.95;
 const TOKENS_MISSING_MAX: f64 = 0.25;
 /// It takes this many placements to show that they are not reported or do not bill.
 const PLACEMENTS_MIN: u64 = 20;
+/// The first daily log of plays arrives within this time.
+const FIRST_LOG_MS: u64 = 5 * DAY_MS / 2;
 
 /// The reasons that can block a running campaign, in the order in which a candidate meets them.
 const ORDER: [LostReason; 21] = {
@@ -60,6 +62,7 @@ pub(crate) struct Money {
     pub(crate) billable_share: f64,
     /// The time since the flight began or the campaign was last changed.
     pub(crate) running_ms: u64,
+    pub(crate) has_late_window: bool,
 }
 
 impl Money {
@@ -92,7 +95,10 @@ impl Diagnosis {
             Some(reason) => diagnosis.block(reason),
             None => diagnosis.judge_traffic(money, main_unbilled(counters)),
         }
-        if let Some(reason) = without_billings(money, counters) {
+        let unbilled = without_billings(money, counters);
+        let awaits_log =
+            unbilled == Some(LostReason::NotReported) && money.has_late_window && money.running_ms < FIRST_LOG_MS;
+        if let Some(reason) = unbilled.filter(|_| !awaits_log) {
             diagnosis.block(reason);
             diagnosis.explanation = diagnosis.first();
             return diagnosis;
@@ -107,6 +113,9 @@ impl Diagnosis {
         diagnosis.delivered_plays += money.expected;
         diagnosis.unreported = money.unreported;
         diagnosis.explanation = diagnosis.explain(money);
+        if awaits_log && !diagnosis.explanation.is_some_and(|reason| diagnosis.blocks(reason)) {
+            diagnosis.explanation = Some(LostReason::AwaitsFirstReport);
+        }
         diagnosis
     }
 
@@ -172,7 +181,7 @@ impl Diagnosis {
             // The owner must hear of these even before the campaign falls behind.
             first @ Some(LostReason::NoTraffic | LostReason::OnlyPreviews | LostReason::HeldBack) => first,
             first @ Some(_) if delivered < due => first,
-            _ if money.is_behind() => Some(LostReason::CatchingUp),
+            _ if money.is_behind() => Some(self.funnel.recovery()),
             _ if money.billed >= due || money.planned - money.billed < 2.0 => None,
             first @ Some(_) => first,
             None if is_doubtful => Some(LostReason::AwaitsMissingReports),
@@ -242,6 +251,7 @@ mod tests {
         unreported: Unreported { plays: 0.0, share: 0.0 },
         billable_share: 0.8,
         running_ms: 3_600_000,
+        has_late_window: false,
     };
 
     /// The same traffic each second, of which the plan needs ten plays.
@@ -257,6 +267,7 @@ mod tests {
             step.now_ms += 1_000;
             funnel.observe(&step, per_ms);
         }
+        funnel.observe_billing(NOW_MS);
         funnel
     }
 
@@ -268,6 +279,39 @@ mod tests {
     fn a_campaign_whose_reports_have_stopped_is_not_said_to_catch_up() {
         for (missing, expected) in [(0.0, CatchingUp), (4_000.0, NotReported)] {
             assert_eq!(diagnose(funnel(1_000, 250, 13, &[]), Money { missing, ..BEHIND }).explanation, Some(expected));
+        }
+    }
+
+    #[test]
+    fn a_campaign_is_said_to_catch_up_only_while_it_places_and_bills() {
+        let mut stopped_billing = funnel(1_000, 250, 13, &[]);
+        let mut step = StepInput { opportunities: 1_000, offered: 250, claimed: 13, takes: 13, ..StepInput::default() };
+        for second in 1..=1_000 {
+            step.now_ms = NOW_MS + second * 1_000;
+            stopped_billing.observe(&step, 0.01);
+        }
+        assert_eq!(diagnose(stopped_billing, BEHIND).explanation, Some(NoBillings));
+
+        let mut barely_asked = Funnel::default();
+        let mut step = StepInput { now_ms: NOW_MS, ..StepInput::default() };
+        step.lost[RelevanceFloor] = 6;
+        barely_asked.observe(&step, SMALL_PER_MS);
+        assert_eq!(diagnose(barely_asked, BEHIND).explanation, Some(NoPlacements));
+    }
+
+    #[test]
+    fn the_first_days_without_reports_block_only_a_campaign_without_a_late_window() {
+        let money = Money { billed: 0.0, pending: 100.0, expected: 4_900.0, ..BEHIND };
+        for (has_late_window, running_ms, expected, delivered_plays) in [
+            (true, DAY_MS, AwaitsFirstReport, 4_900.0),
+            (true, 3 * DAY_MS, NotReported, 0.0),
+            (false, DAY_MS, NotReported, 0.0),
+        ] {
+            let money = Money { has_late_window, running_ms, ..money };
+            let counters = Counters { expired: 9_000, ..Counters::default() };
+            let diagnosis = Diagnosis::new(funnel(100, 13, 13, &[]), &money, &counters, NOW_MS);
+            assert_eq!((diagnosis.explanation, diagnosis.delivered_plays), (Some(expected), delivered_plays));
+            assert_eq!(diagnosis.first().is_some(), expected == NotReported);
         }
     }
 

@@ -12,6 +12,10 @@ const ASSUMED_PASSED: f64 = 0.5;
 /// This many losses at one stage are not a coincidence.
 const LOSSES_MANY: f64 = 20.0;
 
+/// A placement or a billing is recent for this long, or for as long as the plan needs for this many plays.
+const RECENT_MS: f64 = 900_000.0;
+const RECENT_PLAYS: f64 = 5.0;
+
 /// Decayed counts of a campaign's recent traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Funnel {
@@ -24,6 +28,8 @@ pub struct Funnel {
     needed: f32,
     last_traffic_ms: u64,
     last_preview_ms: u64,
+    last_take_ms: u64,
+    last_billing_ms: u64,
 }
 
 impl Funnel {
@@ -31,6 +37,9 @@ impl Funnel {
     pub(crate) fn observe(&mut self, step: &StepInput, needed_per_ms: f64) {
         if step.previews > 0 {
             self.last_preview_ms = step.now_ms;
+        }
+        if step.takes > 0 {
+            self.last_take_ms = step.now_ms;
         }
         if step.opportunities + step.claimed == 0 && step.lost.is_empty() {
             return;
@@ -51,10 +60,27 @@ impl Funnel {
         }
     }
 
+    /// Notes that a play has billed.
+    pub(crate) fn observe_billing(&mut self, now_ms: u64) {
+        self.last_billing_ms = now_ms;
+    }
+
     /// Forgets the counts, because the settings have changed.
     pub(crate) fn restart(&mut self) {
-        *self =
-            Self { last_traffic_ms: self.last_traffic_ms, last_preview_ms: self.last_preview_ms, ..Self::default() };
+        let Self { last_traffic_ms, last_preview_ms, last_take_ms, last_billing_ms, .. } = *self;
+        *self = Self { last_traffic_ms, last_preview_ms, last_take_ms, last_billing_ms, ..Self::default() };
+    }
+
+    /// What can be said of a campaign that is behind its plan although no stage blocks it.
+    pub(super) fn recovery(&self) -> LostReason {
+        let per_ms = self.needed_per_ms().filter(|per_ms| *per_ms > 0.0);
+        let recent_ms = per_ms.map_or(RECENT_MS, |per_ms| RECENT_MS.max(RECENT_PLAYS / per_ms));
+        let is_recent = |at_ms: u64| at_ms > 0 && self.last_traffic_ms.saturating_sub(at_ms) as f64 <= recent_ms;
+        match (is_recent(self.last_take_ms), is_recent(self.last_billing_ms)) {
+            (false, _) => LostReason::NoPlacements,
+            (true, false) => LostReason::NoBillings,
+            (true, true) => LostReason::CatchingUp,
+        }
     }
 
     /// Why the campaign has no traffic, if it has none.

@@ -71,7 +71,7 @@ impl Hindrances {
     /// one, because it has seen too few candidates since then.
     pub(crate) fn observe(&mut self, diagnosis: &Diagnosis, from_ms: u64, now_ms: u64, flight_ms: u64) {
         let elapsed_ms = self.count(diagnosis, from_ms, now_ms);
-        if diagnosis.explanation == Some(LostReason::CatchingUp) && elapsed_ms > NO_TRAFFIC_MS {
+        if diagnosis.explanation == Some(diagnosis.funnel.recovery()) && elapsed_ms > NO_TRAFFIC_MS {
             // A campaign without opportunities loses its actor in each pause. The new actor knows only the latest
             // candidates, so the pause counts for the reason that has removed them.
             let loss = diagnosis.funnel.loss_of_all().filter(|_| Self::is_pause(elapsed_ms, flight_ms));

@@ -1,7 +1,9 @@
 //! Whether a delivery is behind its plan, on it or ahead of it.
 
-/// A campaign that has delivered this share of its plan is on plan. The same tolerance applies above the plan.
+/// A campaign that has delivered this share of its plan is on plan.
 pub(super) const ON_PLAN_SHARE: f64 = 0.95;
+/// Pacing lets a campaign lead its plan by up to this share of its budget.
+pub(crate) const LEAD_MAX: f64 = 0.05;
 /// A smaller difference from the plan is always a matter of chance.
 const DIFFERENCE_MIN_PLAYS: u64 = 2;
 
@@ -12,21 +14,21 @@ pub enum Pace {
     Behind,
     /// It is neither behind nor ahead.
     OnPlan,
-    /// It exceeds the plan by more than a twentieth, and by at least two plays.
+    /// It exceeds the plan by more than a twentieth of the budget, and by at least two plays.
     Ahead,
 }
 
 impl Pace {
-    /// The three amounts have the same unit, which is micros or plays. A price of 0 counts as 1.
-    pub fn of(delivered: u64, planned: u64, price: u64) -> Self {
+    /// The amounts have the same unit, which is micros or plays. A price of 0 counts as 1.
+    pub fn of(delivered: u64, planned: u64, price: u64, budget: u64) -> Self {
         let difference = delivered.abs_diff(planned);
-        let is_small = difference / price.max(1) < DIFFERENCE_MIN_PLAYS
-            || difference as f64 <= (1.0 - ON_PLAN_SHARE) * planned as f64;
-        match (is_small, delivered < planned) {
-            (true, _) => Self::OnPlan,
-            (false, true) => Self::Behind,
-            (false, false) => Self::Ahead,
-        }
+        let (pace, tolerance) = if delivered < planned {
+            (Self::Behind, (1.0 - ON_PLAN_SHARE) * planned as f64)
+        } else {
+            (Self::Ahead, LEAD_MAX * budget as f64)
+        };
+        let is_small = difference / price.max(1) < DIFFERENCE_MIN_PLAYS || difference as f64 <= tolerance;
+        if is_small { Self::OnPlan } else { pace }
     }
 }
 
@@ -46,7 +48,12 @@ mod tests {
             (20, 1, OnPlan),
             (20, 0, Ahead),
         ] {
-            assert_eq!(Pace::of(delivered, planned, 10), expected, "{delivered} of {planned}");
+            assert_eq!(Pace::of(delivered, planned, 10, planned), expected, "{delivered} of {planned}");
         }
+    }
+
+    #[test]
+    fn the_lead_that_pacing_allows_is_on_plan() {
+        assert_eq!([1_500, 1_510].map(|delivered| Pace::of(delivered, 1_000, 10, 10_000)), [OnPlan, Ahead]);
     }
 }

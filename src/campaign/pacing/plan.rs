@@ -7,7 +7,7 @@
 //! If requests come in batches, each batch spends what is due until the next one.
 
 use super::{DaySpend, Holds, Pacer, Settings, life};
-use crate::{day::DAY_MS, goal::Goal, score::Throttle, traffic::hour_of_week};
+use crate::{day::DAY_MS, explain::LEAD_MAX, goal::Goal, score::Throttle, traffic::hour_of_week};
 
 /// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
 /// more of the budget, a lower one spends it on better opportunities.
@@ -46,7 +46,7 @@ const LEAD: f64 = 0.04;
 
 /// After a surge, the billed plays lead the plan that people see by at most this share of the budget, or by this many
 /// plays. Chance adds about half a point.
-const SURGE_LEAD: f64 = 0.045;
+const SURGE_LEAD: f64 = LEAD_MAX - 0.005;
 const SURGE_LEAD_PLAYS: f64 = 2.0;
 /// That limit assumes that the open placements bill this many standard deviations more often than expected.
 const SURGE_DEVIATIONS: f64 = 2.0;

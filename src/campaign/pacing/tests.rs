@@ -17,6 +17,7 @@ pub(super) fn settings() -> Settings {
         end_ms: START_MS + 24 * HOUR_MS,
         goal: Goal::Money(86_400_000),
         price_micros: 1_000,
+        has_late_window: false,
         hold_ms: 300_000,
         relevance_floor: 0.0,
         boost_cap: 1.0,

@@ -75,6 +75,7 @@ impl Flight {
     /// Plays the flight. Returns the plays that are billed after each step.
     fn play(case: Case) -> Vec<u64> {
         let settings = Settings {
+            has_late_window: false,
             start_ms: START_MS,
             end_ms: START_MS + case.flight_ms,
             goal: Goal::Money(case.plays * PRICE_MICROS),

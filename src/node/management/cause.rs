@@ -7,16 +7,16 @@ use andante_campaign::{
     explain::{Hindrances, LostReason, Pace},
     goal::Goal,
     pacing::Settings,
-    proto::State,
+    proto::{Spec, State},
 };
 use andante_files::value::percent;
-use andante_rules::advice;
+use andante_rules::advice::{self, Restrictions};
 
 use super::{Diagnoses, scan::phase};
 use crate::reports::explanation::why_blocked;
 
 /// The condition that a reason belongs to, and the reason as a noun phrase.
-pub(super) fn describe(reason: LostReason) -> (Condition, &'static str) {
+pub(super) fn describe(reason: LostReason, spec: &Spec) -> (Condition, &'static str) {
     use LostReason::*;
     match reason {
         NoTraffic => (
@@ -24,7 +24,8 @@ pub(super) fn describe(reason: LostReason) -> (Condition, &'static str) {
             "that its tracks seldom come up for listeners in its markets and on its surfaces",
         ),
         OnlyPreviews => (Condition::BillableRequests, "requests that cannot be billed"),
-        RelevanceFloor => (Condition::RelevanceFloor, "its relevance floor"),
+        RelevanceFloor if Restrictions::from(spec).floor => (Condition::RelevanceFloor, "its relevance floor"),
+        RelevanceFloor => (Condition::RelevanceFloor, "that the service rates its tracks with invalid values"),
         HeldBack => (Condition::TrackQuality, "that listeners often skip its tracks"),
         ListenerCost | PaidFirst => {
             (Condition::ListenerCost, "the service's limit on how much promotion may change what listeners hear")
@@ -37,12 +38,14 @@ pub(super) fn describe(reason: LostReason) -> (Condition, &'static str) {
         NoSlot => (Condition::Slots, "competition from campaigns with higher scores"),
         PromotedShare | SlateFull => (Condition::PromotedShare, "the service's limit on the share of promoted tracks"),
         NotClaimed => (Condition::OffersClaimed, "that the service's recommendations seldom choose its tracks"),
-        NotReported | AwaitsMissingReports => (Condition::OutcomesReported, "plays that the service has not reported"),
+        NotReported | AwaitsMissingReports | AwaitsFirstReport => {
+            (Condition::OutcomesReported, "plays that the service has not reported")
+        }
         ReportedLate => (Condition::OutcomesInTime, "plays that the service has reported too late"),
-        NotBilled => (Condition::PlacementsBill, "that too few of its placements become billable plays"),
+        NotBilled | NoBillings => (Condition::PlacementsBill, "that too few of its placements become billable plays"),
         NothingFree => (Condition::MoneyFree, "money that is reserved for placements without a reported outcome"),
         NoAllowance => (Condition::Allowance, "delays in reserving its money"),
-        LittleTraffic | AwaitsOutcomes | CatchingUp | NotStarted | Ended | BudgetExhausted => {
+        LittleTraffic | AwaitsOutcomes | CatchingUp | NoPlacements | NotStarted | Ended | BudgetExhausted => {
             (Condition::EnoughTraffic, "too little traffic for its budget")
         }
     }
@@ -61,7 +64,9 @@ impl Diagnoses {
     pub(super) fn shortfall(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<v1::Shortfall> {
         let spec = &campaign.spec;
         let settled_micros = campaign.ledger.settled_micros();
-        let is_short = |wanted_micros| Pace::of(settled_micros, wanted_micros, spec.price_micros) == Pace::Behind;
+        let is_short = |wanted_micros| {
+            Pace::of(settled_micros, wanted_micros, spec.price_micros, spec.budget_micros) == Pace::Behind
+        };
         let is_over = matches!(phase(campaign, now_ms), CampaignPhase::Finished | CampaignPhase::Ended);
         if !is_over || spec.goal() == Goal::OptIn || !is_short(spec.budget_micros) {
             return None;
@@ -76,8 +81,12 @@ impl Diagnoses {
                     (Condition::TracksAllowed, format!("The cause is that {}.", blocked.unwrap_or_default()), "")
                 }
                 Some(reason) => {
-                    let (condition, cause) = describe(reason);
-                    (condition, format!("The main cause was {cause}."), advice::of(condition).remedy)
+                    let (condition, cause) = describe(reason, spec);
+                    (
+                        condition,
+                        format!("The main cause was {cause}."),
+                        advice::fitted(condition, (&**spec).into()).remedy,
+                    )
                 }
                 None => plain(Condition::Unspecified, "No single cause was recorded.", ""),
             }

@@ -1,7 +1,8 @@
 //! The advice for each condition that can block a campaign's delivery. The checklist, the account of a shortfall and the
 //! console all take it from here.
 
-use andante_api::v1::DeliveryCondition;
+use andante_api::v1::{CampaignSpec, DeliveryCondition};
+use andante_campaign::proto::Spec;
 
 /// The remedy if no single obstacle is known.
 pub const WIDEN: &str = "Add tracks, set a later last day, or lower the budget.";
@@ -49,7 +50,7 @@ pub fn of_opt_in(condition: DeliveryCondition) -> Option<&'static str> {
         ListenerCost => "Wait until they need less, or ask the operator for a higher limit.",
         Price => "Nothing needs to change, because those campaigns promote the tracks.",
         TrackQuality | WithinReach => "Opt in other tracks, which listeners like and do not hear anyway.",
-        PromotedShare => "Ask the operator about the cluster's settings `promoted_share` and `listener_cap`.",
+        PromotedShare => "Ask the operator about the cluster's limits on promoted tracks.",
         OffersClaimed => "Check that the ranker calls Claim.",
         _ => return None,
     })
@@ -66,7 +67,59 @@ pub struct Advice {
     pub technical: &'static str,
 }
 
-/// The advice for a condition.
+/// Which of the optional restrictions a campaign has.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Restrictions {
+    /// It has an absolute or a relative relevance floor.
+    pub floor: bool,
+    /// It targets only some markets.
+    pub markets: bool,
+    /// It targets only some surfaces.
+    pub surfaces: bool,
+}
+
+impl From<&Spec> for Restrictions {
+    fn from(spec: &Spec) -> Self {
+        let floor = spec.relevance_floor > 0.0 || spec.relative_floor > 0.0;
+        Self { floor, markets: !spec.markets.is_empty(), surfaces: !spec.surfaces.is_empty() }
+    }
+}
+
+impl From<&CampaignSpec> for Restrictions {
+    fn from(spec: &CampaignSpec) -> Self {
+        let floor = spec.relevance_floor > 0.0 || spec.relative_floor > 0.0;
+        Self { floor, markets: !spec.markets.is_empty(), surfaces: !spec.surfaces.is_empty() }
+    }
+}
+
+/// The advice for a condition, without the remedies that would loosen a restriction which the campaign lacks.
+pub fn fitted(condition: DeliveryCondition, has: Restrictions) -> Advice {
+    use DeliveryCondition::*;
+    let usual = of(condition);
+    match condition {
+        RelevanceFloor if !has.floor => Advice {
+            obstacle: "The service rates its tracks with invalid values.",
+            remedy: TELL,
+            technical: "Have the ranker send relevances from 0 to 1,000,000. A sigmoid turns any score into one.",
+        },
+        TrackQuality if !has.floor => Advice { technical: "Promote other tracks.", ..usual },
+        FrequencyCap if !has.markets => {
+            Advice { remedy: "Raise the frequency cap.", technical: "Raise the cap, or shorten its window.", ..usual }
+        }
+        EnoughTraffic => {
+            let technical = match (has.markets, has.surfaces) {
+                (true, true) => usual.technical,
+                (true, false) => "Add tracks or markets, extend the flight, or lower the budget.",
+                (false, true) => "Add tracks or surfaces, extend the flight, or lower the budget.",
+                (false, false) => "Add tracks, extend the flight, or lower the budget.",
+            };
+            Advice { technical, ..usual }
+        }
+        _ => usual,
+    }
+}
+
+/// The advice for a condition of a campaign that has every restriction.
 pub fn of(condition: DeliveryCondition) -> Advice {
     use DeliveryCondition::*;
     let (obstacle, remedy, technical) = match condition {
@@ -147,7 +200,7 @@ pub fn of(condition: DeliveryCondition) -> Advice {
         PromotedShare => (
             "Other tracks usually win the places for which its tracks compete.",
             "Raise the boost cap, choose tracks that fit more listeners, or set a later last day.",
-            "Raise the boost cap, or ask the operator about the cluster's settings `promoted_share` and `listener_cap`.",
+            "Raise the boost cap, or ask the operator about the cluster's limits on promoted tracks.",
         ),
         OffersClaimed => (
             "Other tracks usually win the places for which its tracks compete.",
@@ -203,6 +256,20 @@ pub fn of(condition: DeliveryCondition) -> Advice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn advice_names_no_restriction_that_the_campaign_lacks() {
+        // These conditions cannot block without their restriction.
+        let own = [DeliveryCondition::Markets, DeliveryCondition::Surfaces];
+        for condition in
+            (0..).map_while(|number| DeliveryCondition::try_from(number).ok()).filter(|it| !own.contains(it))
+        {
+            let Advice { remedy, technical, .. } = fitted(condition, Restrictions::default());
+            for words in ["floor", "add markets", "markets or", "surfaces", "listener_cap"] {
+                assert!(!format!("{remedy} {technical}").contains(words), "{condition:?} has {words}");
+            }
+        }
+    }
 
     #[test]
     fn no_obstacle_is_told_in_the_words_of_engineers() {

@@ -266,6 +266,7 @@ impl<'a> Replay<'a> {
         // The first row's price is the campaign's price: an average of all rows would use the future.
         let price_micros = all.first().map_or(1, |row| row.price_micros.max(1));
         let settings = Settings {
+            has_late_window: false,
             plan_from_ms: 0,
             plan_from_micros: 0,
             start_ms: START_MS,

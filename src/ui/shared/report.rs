@@ -127,10 +127,11 @@ pub fn opt_in_title(row: &ReportRow) -> String {
     format!("(opt-in of {})", row.owner)
 }
 
-/// How the spend compares with the plan, if there is one. A report has no prices, so the mean price stands in.
+/// How the spend compares with the plan, if there is one. A report has no prices, so the mean price stands in. Its
+/// plan stands in for the budgets.
 pub fn pace(figures: &ReportFigures) -> Option<Pace> {
     let ReportFigures { spent_micros, planned_micros, billed, .. } = *figures;
-    (planned_micros > 0).then(|| Pace::of(spent_micros, planned_micros, spent_micros / billed.max(1)))
+    (planned_micros > 0).then(|| Pace::of(spent_micros, planned_micros, spent_micros / billed.max(1), planned_micros))
 }
 
 fn rows_with_due<S: Serializer>(rows: &[ReportRow], serializer: S) -> Result<S::Ok, S::Error> {

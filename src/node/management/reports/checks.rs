@@ -75,6 +75,11 @@ fn check(condition: Condition, blocks: bool, finding: impl Into<String>) -> Deli
     advised(condition, blocks, finding, advice::of(condition).technical)
 }
 
+/// A check whose advice names only settings that the campaign has.
+fn fitted(facts: &Facts, condition: Condition, blocks: bool, finding: String) -> DeliveryCheck {
+    advised(condition, blocks, finding, advice::fitted(condition, (&*facts.campaign.spec).into()).technical)
+}
+
 /// A check with the advice for a special case of its condition.
 fn advised(condition: Condition, blocks: bool, finding: impl Into<String>, advice: &str) -> DeliveryCheck {
     let (result, advice) = if blocks { (CheckResult::Blocks, advice) } else { (CheckResult::Passes, "") };
@@ -248,7 +253,7 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     let spec = &facts.campaign.spec;
     let held = facts.tracks_held_back;
     let lost = |reason| percent::<0>(diagnosis.funnel.lost_share(reason));
-    let stage = |condition, reason, finding: String| check(condition, diagnosis.blocks(reason), finding);
+    let stage = |condition, reason, finding: String| fitted(facts, condition, diagnosis.blocks(reason), finding);
     let floors = match (spec.relevance_floor > 0.0, spec.relative_floor > 0.0) {
         (false, false) => "have an invalid relevance. It has no floor".to_owned(),
         (true, false) => format!("are below the floor of {}", spec.relevance_floor),
@@ -327,7 +332,7 @@ fn of_placements(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     use LostReason::*;
     let CampaignState { spec, ledger, counters, .. } = facts.campaign;
     let Counters { billed, released, expired, refused_closed, skips, short_streams, .. } = *counters;
-    let stage = |condition, reason, finding: String| check(condition, diagnosis.blocks(reason), finding);
+    let stage = |condition, reason, finding: String| fitted(facts, condition, diagnosis.blocks(reason), finding);
     let plays = |micros: u64| micros / spec.price_micros;
     let [candidates, needed] = [diagnosis.funnel.candidates_per_ms(), diagnosis.funnel.needed_per_ms()];
     let traffic = match candidates.zip(needed) {

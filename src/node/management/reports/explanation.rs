@@ -164,7 +164,9 @@ fn with_low_cap(
     today: Option<Today>,
     now_ms: u64,
 ) -> Cow<'static, str> {
-    let reassures = ["", LostReason::CatchingUp.text(), LostReason::AwaitsOutcomes.text()].contains(&&*reason);
+    use LostReason::{AwaitsFirstReport, AwaitsOutcomes, CatchingUp, NoBillings, NoPlacements};
+    let without_obstacle = [CatchingUp, NoPlacements, NoBillings, AwaitsOutcomes, AwaitsFirstReport];
+    let reassures = reason.is_empty() || without_obstacle.map(LostReason::text).contains(&&*reason);
     let low_cap = |(spec, today)| LowCap::of(spec, campaign.settled_micros, today, now_ms);
     if reassures && campaign.spec.as_ref().zip(today).and_then(low_cap).is_some() { LOW_CAP.into() } else { reason }
 }

@@ -2,7 +2,7 @@
 
 use andante_api::v1::{Campaign, CampaignPhase};
 use andante_campaign::explain::{LostReason, Pace};
-use andante_ui_shared::campaign::list::{counts_plays, pace, progress};
+use andante_ui_shared::campaign::list::{Verdict, counts_plays, pace, progress, verdict};
 
 use super::{
     dates,
@@ -45,12 +45,12 @@ impl Row {
         let (delivered, planned) = progress(campaign);
         let price = spec.price_micros.max(1);
         let pace = pace(campaign);
-        let (state, tone) = match pace {
+        let (state, tone) = match verdict(campaign) {
             // A warning always comes with its cause.
-            Some(Pace::Behind) => ("Behind plan", if campaign.attention.is_some() { "warn" } else { "info" }),
-            _ if campaign.attention.is_some() => ("Needs attention", "warn"),
-            Some(Pace::Ahead) => ("Ahead of plan", "info"),
-            Some(Pace::OnPlan) | None => standing(campaign.phase()),
+            Verdict::NeedsAttention(_) => ("Needs attention", "warn"),
+            Verdict::Paced(Pace::Behind) => ("Behind plan", "info"),
+            Verdict::Paced(Pace::Ahead) => ("Ahead of plan", "info"),
+            Verdict::Paced(Pace::OnPlan) | Verdict::Unplanned => standing(campaign.phase()),
         };
         let has_reached_plan = planned >= price && delivered >= planned;
         let is_fine =
@@ -108,14 +108,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_running_campaign_that_is_off_by_two_plays_and_a_twentieth_is_behind_or_ahead() {
+    fn only_a_running_campaign_that_is_off_by_more_than_pacing_allows_is_behind_or_ahead() {
         for (phase, billed, planned_plays, expected) in [
             (CampaignPhase::Running, 0, 1, "Running"),
             (CampaignPhase::Running, 0, 2, "Behind plan"),
             (CampaignPhase::Running, 94, 100, "Behind plan"),
             (CampaignPhase::Running, 95, 100, "Running"),
-            (CampaignPhase::Running, 105, 100, "Running"),
-            (CampaignPhase::Running, 106, 100, "Ahead of plan"),
+            (CampaignPhase::Running, 150, 100, "Running"),
+            (CampaignPhase::Running, 151, 100, "Ahead of plan"),
             (CampaignPhase::Paused, 0, 100, "Paused"),
             (CampaignPhase::Paused, 200, 100, "Paused"),
         ] {
@@ -130,6 +130,18 @@ mod tests {
             assert_eq!((row.state, &*row.budget), (expected, "1,000\u{a0}plays"), "{billed} of {planned_plays}");
             assert_ne!(row.tone, "warn", "only a campaign that needs attention gets a warning");
         }
+    }
+
+    #[test]
+    fn a_campaign_whose_plays_come_in_a_daily_log_is_not_behind() {
+        let campaign = Campaign {
+            spec: Some(CampaignSpec { goal_plays: 1_000, ..Default::default() }),
+            phase: CampaignPhase::Running.into(),
+            planned_plays: 100,
+            explanation: LostReason::AwaitsFirstReport.text().to_owned(),
+            ..Default::default()
+        };
+        assert_eq!(Row::new(&campaign, "EUR").state, "Running");
     }
 
     #[test]

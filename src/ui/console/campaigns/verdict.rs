@@ -3,9 +3,9 @@
 use andante_api::v1::{
     AttentionKind, Campaign, CampaignPhase, CampaignSpec, CheckResult, DeliveryCondition, ExplainCampaignResponse,
 };
-use andante_campaign::explain::{Pace, attention};
+use andante_campaign::explain::{LostReason, Pace, attention};
 use andante_rules::advice::{self, Advice, WIDEN};
-use andante_ui_shared::campaign::list::{counts_plays, pace, progress};
+use andante_ui_shared::campaign::list::{self, counts_plays, pace, progress};
 
 use super::{
     dates,
@@ -73,9 +73,9 @@ fn of_open(
     let checks = explained.iter().flat_map(|explained| &explained.checks);
     let mut blocking = checks.filter(|check| check.result() == CheckResult::Blocks).map(|check| check.condition());
     let condition = blocking.find(|condition| *condition != DeliveryCondition::InFlight);
-    let obstacle = condition.map(advice::of);
+    let obstacle = condition.map(|condition| advice::fitted(condition, spec.into()));
     let lacks_listeners = condition == Some(DeliveryCondition::TracksRequested);
-    if let Some(attention) = &campaign.attention {
+    if let list::Verdict::NeedsAttention(attention) = list::verdict(campaign) {
         // A block holds now, as the checklist's obstacle does. Any other reason covers the whole flight.
         let block = obstacle.filter(|_| attention.kind() == AttentionKind::Blocked);
         let remedy = block.map_or(attention.advice.as_str(), |advice| advice.remedy);
@@ -109,7 +109,10 @@ fn of_open(
         _ if campaign.phase() == CampaignPhase::Scheduled => {
             told("info", &format!("The campaign starts on {}.", dates::start(spec.start_ms, &spec.time_zone)), "")
         }
-        Some(Pace::Behind) => told("info", "The campaign is behind its plan, but nothing blocks it now.", ""),
+        Some(Pace::Behind) if campaign.explanation == LostReason::CatchingUp.text() => {
+            told("info", "The campaign is behind its plan, but nothing blocks it now.", "")
+        }
+        Some(Pace::Behind) => told("info", "The campaign is behind its plan.", ""),
         Some(Pace::Ahead) => {
             told("ok", "The campaign is ahead of its plan.", &format!("It never exceeds its {limit}."))
         }

@@ -1,7 +1,7 @@
 //! Selects campaigns, reads them page by page, and compares them with their plans.
 
-use andante_api::v1::{self, Campaign, CampaignOrder, CampaignPhase, CampaignState};
-use andante_campaign::explain::Pace;
+use andante_api::v1::{self, Attention, Campaign, CampaignOrder, CampaignPhase, CampaignState};
+use andante_campaign::explain::{LostReason, Pace};
 use andante_client::Client;
 use andante_files::value::fold;
 
@@ -171,11 +171,37 @@ pub fn counts_plays(campaign: &Campaign) -> bool {
 }
 
 /// How a campaign compares with its plan. It is `None` unless the campaign is running and the node knows its plan.
+/// Placements that wait for their reports count as delivered, as they do for pacing.
 pub fn pace(campaign: &Campaign) -> Option<Pace> {
     let (delivered, planned) = progress(campaign);
-    let price = campaign.spec.as_ref()?.price_micros;
+    let spec = campaign.spec.as_ref()?;
+    let awaits = [LostReason::AwaitsOutcomes, LostReason::AwaitsFirstReport].map(LostReason::text);
+    let is_awaited = awaits.contains(&&*campaign.explanation) && campaign.attention.is_none();
+    let delivered = if is_awaited { delivered.max(planned) } else { delivered };
+    let budget = spec.budget_micros.max(spec.goal_plays);
     let has_plan = (campaign.planned_micros.is_some() || planned > 0) && campaign.opt_in_artist.is_none();
-    (has_plan && campaign.phase() == CampaignPhase::Running).then(|| Pace::of(delivered, planned, price))
+    (has_plan && campaign.phase() == CampaignPhase::Running)
+        .then(|| Pace::of(delivered, planned, spec.price_micros, budget))
+}
+
+/// The verdict on a campaign that `campaign explain`, the console's badges and its pages all give.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Verdict<'a> {
+    /// The campaign is in the list of those that need attention. That goes before its pace.
+    NeedsAttention(&'a Attention),
+    /// The campaign is running, and has a plan.
+    Paced(Pace),
+    /// Only the campaign's phase can be told.
+    Unplanned,
+}
+
+/// Judges a campaign.
+pub fn verdict(campaign: &Campaign) -> Verdict<'_> {
+    match (&campaign.attention, pace(campaign)) {
+        (Some(attention), _) => Verdict::NeedsAttention(attention),
+        (None, Some(pace)) => Verdict::Paced(pace),
+        (None, None) => Verdict::Unplanned,
+    }
 }
 
 /// A node's explanation of a campaign. If the campaign is ahead of its plan, the text says that first.

@@ -1,11 +1,14 @@
 //! `andante campaign explain`.
 
 use andante_api::v1::{
-    CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, Projection, Shortfall, TrackQuality,
+    Attention, CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, Projection, Shortfall, TrackQuality,
 };
 use andante_campaign::explain::Pace;
 use andante_ui_shared::{
-    campaign::{condition, floor, list::pace},
+    campaign::{
+        condition, floor,
+        list::{Verdict, pace, verdict},
+    },
     connect::Common,
     look::{self, in_line, money, percent},
     output::Output,
@@ -28,13 +31,13 @@ pub(super) struct Args {
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
     let explained = client.explain_campaign(ExplainCampaignRequest { name: args.name.clone() }).await?;
-    let pace = pace(&client.get_campaign(&args.name).await?);
+    let campaign = client.get_campaign(&args.name).await?;
     let mut shown = explained.clone();
     let ids = shown.tracks.iter().take(TRACKS_SHOWN).filter(|_| !output.is_json()).map(|track| track.track_id.clone());
     let ids = ids.collect();
     let titles = Titles::read(&client, ids).await;
     shown.tracks.iter_mut().for_each(|track| track.track_id = titles.show(&track.track_id));
-    output.result(&to_json(&explained)?, |_| describe(&shown, pace))
+    output.result(&to_json(&explained)?, |_| describe(&shown, pace(&campaign)) + &attention(&shown, verdict(&campaign)))
 }
 
 /// The response, with null for a projection that is not known.
@@ -106,6 +109,14 @@ fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {
     lines.join("\n")
 }
 
+/// The last lines for a campaign that needs attention. The advice of a condition that blocks is more exact, so it stands alone.
+fn attention(explained: &ExplainCampaignResponse, verdict: Verdict<'_>) -> String {
+    let Verdict::NeedsAttention(Attention { reason, advice, .. }) = verdict else { return String::new() };
+    let is_advised = advice.is_empty() || explained.checks.iter().any(|check| check.result() == CheckResult::Blocks);
+    let advice = if is_advised { String::new() } else { format!("\nadvice     {}", in_line(advice)) };
+    format!("\nattention  {}{advice}", in_line(reason))
+}
+
 fn tracks(tracks: &[TrackQuality]) -> String {
     let mut table = look::table(["track", "recent plays", "skipped", "usual", "quality", "held back"]);
     for track in tracks.iter().take(TRACKS_SHOWN) {
@@ -156,6 +167,17 @@ mod tests {
             assert_eq!(to_json(&explained).expect("writes")["projected_micros"].as_u64(), json);
             assert!(describe(&explained, None).contains(text), "{}", describe(&explained, None));
         }
+    }
+
+    #[test]
+    fn a_campaign_that_needs_attention_says_so_although_nothing_blocks_it_now() {
+        let flag = Attention { reason: "It lags.".into(), advice: "Add tracks.".into(), ..Default::default() };
+        let explained = ExplainCampaignResponse::default();
+        assert_eq!(
+            attention(&explained, Verdict::NeedsAttention(&flag)),
+            "\nattention  It lags.\nadvice     Add tracks."
+        );
+        assert_eq!(attention(&explained, Verdict::Paced(Pace::Behind)), "");
     }
 
     #[test]

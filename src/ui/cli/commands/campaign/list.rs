@@ -197,7 +197,10 @@ mod tests {
     #[test]
     fn a_campaign_that_is_ahead_is_marked() {
         let phase = CampaignPhase::Running.into();
-        let shown = table(&[Campaign { planned_micros: Some(620_000), phase, ..campaign() }], true);
+        let mut ahead = Campaign { planned_micros: Some(620_000), phase, ..campaign() };
+        assert!(!table(std::slice::from_ref(&ahead), true).contains("ahead"), "pacing allows this lead");
+        ahead.spec.as_mut().expect("it has settings").budget_micros = 10_000_000;
+        let shown = table(&[ahead], true);
         assert!(shown.contains("ahead, 200 %") && shown.contains("it is ahead of its plan; few requests"), "{shown}");
     }
 

@@ -65,7 +65,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         left -= 1;
         let is_read = output.next(&pacing, |p| {
             let has_plan = p.phase() == v1::CampaignPhase::Running && campaign.opt_in_artist.is_none();
-            let pace = has_plan.then(|| Pace::of(p.settled_micros, p.planned_micros, spec.price_micros));
+            let pace =
+                has_plan.then(|| Pace::of(p.settled_micros, p.planned_micros, spec.price_micros, p.budget_micros));
             format!(
                 "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9.4} {:>7}  {:<9} {}",
                 time::show(p.now_ms),
