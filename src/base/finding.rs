@@ -27,6 +27,12 @@ macro_rules! kinds {
 }
 
 kinds! {
+    FunnelStopped = "funnel_stopped",
+    FunnelDoubtful = "funnel_doubtful",
+    CallsFail = "calls_fail",
+    ServiceImpaired = "service_impaired",
+    LimitNear = "limit_near",
+    FeedLags = "feed_lags",
     CallersRefused = "callers_refused",
     ReportsStopped = "reports_stopped",
     SupervisorRestarts = "supervisor_restarts",
@@ -53,6 +59,7 @@ kinds! {
     NodeCopied = "node_copied",
     UnderReplicated = "under_replicated",
     ShardMoving = "shard_moving",
+    OperationOpen = "operation_open",
     CatalogBehind = "catalog_behind",
     StatusOutdated = "status_outdated",
     Restoring = "restoring",
@@ -73,7 +80,13 @@ kinds! {
 }
 
 /// The kinds that need an operator although the cluster itself is healthy.
-pub const WARNINGS: [Kind; 9] = [
+pub const WARNINGS: [Kind; 15] = [
+    Kind::FunnelStopped,
+    Kind::FunnelDoubtful,
+    Kind::CallsFail,
+    Kind::ServiceImpaired,
+    Kind::LimitNear,
+    Kind::FeedLags,
     Kind::CallersRefused,
     Kind::ReportsStopped,
     Kind::SupervisorRestarts,

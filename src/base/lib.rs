@@ -5,6 +5,7 @@
 //! | [`wire_spec`], [`words`], [`calendar`] | A campaign's settings in the form of the API and in words, and days. |
 //! | [`records`], [`directory_setting`] | The records that nodes keep in the directory, and how they change. |
 //! | [`feature`] | The commands that a cluster may use. |
+//! | [`finding`], [`funnel`] | The kinds of the status's findings, and the steps from a request to a billed play. |
 //! | [`owners`], [`blocked`], [`surface_list`], [`listener_keys`] | The directory's lists and keys. |
 //! | [`settings`], [`clock`] | The settings of a node and of its cluster, and the node's time. |
 //! | [`backup_records`] | The data that a backup carries beside the campaigns. |
@@ -23,6 +24,7 @@ pub mod directory_setting;
 mod documented;
 pub mod feature;
 pub mod finding;
+pub mod funnel;
 pub mod listener_keys;
 pub mod metrics;
 pub mod owners;

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `learned` | What the requests teach this node: listener costs, scales of relevance and demand. |
 //! | [`peer`] | Calls to other nodes. |
-//! | [`forecast_counts`], [`decision_log`], `surfaces` | What the node records about its requests. |
+//! | [`forecast_counts`], [`funnel`], [`decision_log`], `surfaces` | What the node records about its requests. |
 //! | [`topology`] | The leader of each shard, and the catalog. |
 //! | [`exchange`] | Calls from cells to their leaders. |
 //! | `settle` | The way of outcomes to the log of their shard. |
@@ -19,6 +19,7 @@
 pub mod decision_log;
 pub mod exchange;
 pub mod forecast_counts;
+pub mod funnel;
 mod learned;
 mod outcome;
 pub mod peer;

@@ -16,6 +16,7 @@ use crate::{
     decision_log::DecisionLog,
     exchange::SharedCalls,
     forecast_counts::Counters,
+    funnel::Funnels,
     learned::{demand::Demand, listener_cost::ListenerCosts, sources::Sources},
     settle::{Collector, PeerAnswerer, Settler},
     surfaces::Surfaces,
@@ -33,6 +34,8 @@ pub struct Router {
     pub listener_costs: Arc<ListenerCosts>,
     /// The counts for forecasts.
     pub counters: Arc<Counters>,
+    /// How far the traffic of each surface gets.
+    pub funnels: Funnels,
     pub(crate) cluster_id: [u8; 16],
     pub(crate) keys: ArcSwap<TokenKeys>,
     /// The highest feature level of the cluster that the router has seen.
@@ -70,6 +73,7 @@ impl Router {
             decision_log: Arc::new(DecisionLog::new(metrics.clone())),
             listener_costs: Arc::default(),
             counters,
+            funnels: Funnels::default(),
             cluster_id: identity.cluster_id,
             keys: ArcSwap::from_pointee(keys),
             level: AtomicU32::new(0),

@@ -3,6 +3,7 @@
 mod clocks;
 mod findings;
 mod fixture;
+mod funnel;
 mod market_weeks;
 mod tasks;
 

@@ -4,6 +4,7 @@
 mod booking;
 mod cluster;
 mod http;
+mod links;
 mod results;
 mod safety;
 mod selling;

@@ -30,6 +30,7 @@ pub(super) fn parse(command: &str) -> Option<Advice> {
     };
     match words[..] {
         ["cluster", "status", ..]
+        | ["cluster", "ops", "show", _]
         | ["campaign", "list", ..]
         | [.., "--help"]
         | ["cluster", "explain", "shard", "directory"] => Some(Advice::Look),

@@ -137,7 +137,7 @@ impl Cell {
     }
 
     /// Whether the daily cap or late plays leave nothing for another allowance, as the campaign's actor saw it at its latest step.
-    pub(super) fn is_capped(&self, now_ms: u64) -> bool {
+    pub fn is_capped(&self, now_ms: u64) -> bool {
         now_ms < self.capped_until_ms()
     }
 

@@ -207,6 +207,20 @@ impl Cell {
         Ok(PricedScore { score: sampled.competing, price_micros })
     }
 
+    /// The first reason, apart from its boost, for which the campaign cannot promote a candidate. This counts nothing.
+    pub fn obstacle(&self, query: &ScoreQuery, (track, relevance): (u64, f64)) -> Option<DecisionReason> {
+        let view = self.view.load();
+        let preview = &ScoreQuery { intent: Intent::Preview, ..*query };
+        match self.admit(preview, &view, (track, relevance), true) {
+            Err(reason) => Some(reason),
+            Ok(admitted) if admitted.is_held_back => Some(DecisionReason::HeldBack),
+            Ok(_) if self.frequency_cap().room(preview, view.settings.frequency).is_err() => {
+                Some(DecisionReason::FrequencyCap)
+            }
+            Ok(_) => self.why_capped(preview),
+        }
+    }
+
     /// Checks that a candidate is an opportunity.
     #[inline]
     pub(super) fn admit(

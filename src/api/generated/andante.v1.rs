@@ -7150,6 +7150,36 @@ pub struct GetClusterStatusResponse {
     /// The part of those budgets that is projected to stay unspent, in micros. Both figures may be a few minutes old.
     #[prost(uint64, tag = "17")]
     pub unspent_micros: u64,
+    /// The funnel of each surface that has had traffic in the last ten minutes, in the order of the surfaces' names. It lacks
+    /// the traffic of nodes that did not answer or run a program below feature level 8.
+    #[prost(message, repeated, tag = "18")]
+    pub funnels: ::prost::alloc::vec::Vec<Funnel>,
+}
+/// How far the traffic of one surface got in the last ten minutes, from requests to billed plays.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Funnel {
+    /// The surface's name. It is "(unknown)" for requests with an invalid surface, and for reports whose tokens name none.
+    #[prost(string, tag = "1")]
+    pub surface: ::prost::alloc::string::String,
+    /// The calls of BuildSlate and Score, apart from dry runs.
+    #[prost(uint64, tag = "2")]
+    pub requests: u64,
+    /// The requests that were not refused as invalid, and whose relevances allow any promotion.
+    #[prost(uint64, tag = "3")]
+    pub valid_requests: u64,
+    /// The candidates of those requests that have a campaign.
+    #[prost(uint64, tag = "4")]
+    pub candidates: u64,
+    /// The placements that were handed out, apart from hold-outs.
+    #[prost(uint64, tag = "5")]
+    pub placements: u64,
+    /// The reported plays and skips. Repeated reports and unused placements are left out.
+    #[prost(uint64, tag = "6")]
+    pub reports: u64,
+    /// The plays that were billed.
+    #[prost(uint64, tag = "7")]
+    pub billed_plays: u64,
 }
 /// What the loss of all nodes in one zone would stop now.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -10045,6 +10075,10 @@ pub struct BuildSlateResponse {
     /// and report each placement of the response as NOT_USED.
     #[prost(bool, tag = "8")]
     pub kept_own_slate: bool,
+    /// The number of candidates that cannot be promoted, because their relevances are negative or not a number. A track of
+    /// your own slate may lack a relevance, and does not count then.
+    #[prost(uint32, tag = "9")]
+    pub invalid_candidates: u32,
 }
 /// One track of a slate.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -10255,6 +10289,9 @@ pub struct ScoreResponse {
     /// Whether the frequency caps were counted in the request's `history`.
     #[prost(bool, tag = "10")]
     pub used_history: bool,
+    /// The number of candidates that cannot be promoted, because their relevances are negative or not a number.
+    #[prost(uint32, tag = "11")]
+    pub invalid_candidates: u32,
 }
 /// A campaign's bid to promote one candidate, or to protect it. It reserves no money until it is claimed.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

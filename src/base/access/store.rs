@@ -16,6 +16,7 @@ use tokio::{sync::watch, task::AbortHandle, time::Instant};
 
 use super::{
     AccessTable, AccessToken, Denied, Grant, Role, Roles, TokenInfo,
+    callers::Callers,
     certificate::ShownCertificate,
     parts::{self, FIRST, TOKENS_PER_PART_MAX},
     proto,
@@ -124,7 +125,7 @@ pub struct Access {
     pub(super) host: Arc<Host>,
     pub(super) rng: Arc<dyn Rng>,
     pub(super) shown: Arc<ArcSwapOption<ShownCertificate>>,
-    pub(super) callers: super::callers::Callers,
+    pub(super) callers: Arc<Callers>,
     clock: Arc<NodeClock>,
     table: Arc<ArcSwap<AccessTable>>,
     follower: AbortHandle,
@@ -154,18 +155,13 @@ impl Access {
     pub fn start(host: Arc<Host>, clock: Arc<NodeClock>, rng: Arc<dyn Rng>) -> Self {
         let directory = host.directory();
         let table = Arc::new(ArcSwap::<AccessTable>::default());
-        refresh(&table, &directory.borrow());
-        let follower = host.tasks().vital("access_tokens", follow(Arc::clone(&table), directory)).abort_handle();
-        Self {
-            host,
-            rng,
-            shown: Arc::default(),
-            callers: Default::default(),
-            clock,
-            table,
-            follower,
-            sign_on: ArcSwapOption::empty(),
-        }
+        let callers = Arc::<Callers>::default();
+        refresh(&table, &callers, &directory.borrow());
+        let follower = host
+            .tasks()
+            .vital("access_tokens", follow(Arc::clone(&table), Arc::clone(&callers), directory))
+            .abort_handle();
+        Self { host, rng, shown: Arc::default(), callers, clock, table, follower, sign_on: ArcSwapOption::empty() }
     }
 
     /// The certificate that the node shows to clients, if they connect with TLS.
@@ -324,19 +320,25 @@ impl Access {
 
     /// Applies the directory's tokens at once; the task that follows the directory may be later.
     fn refresh(&self) {
-        refresh(&self.table, &self.host.directory().borrow());
+        refresh(&self.table, &self.callers, &self.host.directory().borrow());
     }
 }
 
-async fn follow(table: Arc<ArcSwap<AccessTable>>, mut directory: watch::Receiver<Arc<Directory>>) {
+async fn follow(
+    table: Arc<ArcSwap<AccessTable>>,
+    callers: Arc<Callers>,
+    mut directory: watch::Receiver<Arc<Directory>>,
+) {
     while directory.changed().await.is_ok() {
-        refresh(&table, &directory.borrow_and_update());
+        refresh(&table, &callers, &directory.borrow_and_update());
     }
 }
 
 /// The caller keeps the directory borrowed, so that older tokens never replace newer ones.
-fn refresh(table: &ArcSwap<AccessTable>, directory: &Directory) {
-    if let Some(new) = table.load().refreshed(directory) {
+fn refresh(table: &ArcSwap<AccessTable>, callers: &Callers, directory: &Directory) {
+    let old = table.load();
+    if let Some(new) = old.refreshed(directory) {
+        callers.note_revoked(old.missing_from(&new));
         table.store(Arc::new(new));
     }
 }

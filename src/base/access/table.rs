@@ -162,6 +162,13 @@ impl AccessTable {
         table
     }
 
+    /// The tokens that a later table no longer has.
+    pub(super) fn missing_from(&self, later: &Self) -> impl Iterator<Item = Arc<TokenInfo>> {
+        let changed = self.parts.iter().zip(&later.parts).filter(|(old, new)| !Arc::ptr_eq(old, new));
+        let gone = changed.flat_map(|(old, new)| old.tokens.iter().filter(|(id, _)| !new.tokens.contains_key(id)));
+        gone.map(|(_, entry)| Arc::clone(&entry.info))
+    }
+
     /// The part that has the token with this id, and the token. It usually takes one or two lookups.
     fn find(&self, id: u64) -> Option<(usize, &Entry)> {
         iter::once(FIRST).chain(parts::further(id)).find_map(|part| Some((part, self.parts[part].tokens.get(&id)?)))

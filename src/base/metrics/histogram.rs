@@ -45,6 +45,12 @@ impl DurationHistogram {
         self.durations().count()
     }
 
+    /// The durations above a bound of the buckets.
+    pub(super) fn count_above(&self, micros: u64) -> u64 {
+        let first = BOUNDS_MICROS.partition_point(|bound| *bound <= micros);
+        self.0.buckets[first..].iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
+    }
+
     pub(super) fn durations(&self) -> Durations {
         Durations(self.0.buckets.each_ref().map(|bucket| bucket.load(Ordering::Relaxed)))
     }

@@ -10,6 +10,7 @@ mod peer;
 mod recent;
 mod registrar;
 mod rpc;
+mod symptoms;
 mod transport;
 mod work;
 
@@ -27,6 +28,7 @@ pub use peer::{PeerCall, PeerGuard, PeerMetrics, PeerOutcome};
 pub use recent::{CallCounts, CallWindow};
 pub use registrar::Description;
 pub use rpc::{RpcGuard, RpcMetrics, code_name};
+pub use symptoms::Symptoms;
 pub use transport::TransportMetrics;
 pub(crate) use work::{PoolMetrics, ShedReason};
 

@@ -93,6 +93,15 @@ impl<E: LabelValue> CounterBy<E> {
         let number: i32 = value.into();
         self.counters[number as usize].inc();
     }
+
+    /// The sum of the counters of these values.
+    pub(super) fn sum<const N: usize>(&self, values: [E; N]) -> u64 {
+        values.into_iter().map(|value| self.counters[value.into() as usize].get()).sum()
+    }
+
+    pub(super) fn total(&self) -> u64 {
+        self.counters.iter().map(Counter::get).sum()
+    }
 }
 
 impl<E: LabelValue> Registered for CounterBy<E> {

@@ -75,6 +75,16 @@ impl RpcMetrics {
         (method.duration.durations(), errors.map(Counter::get).sum())
     }
 
+    /// The number of calls of a method that have ended with one of these codes.
+    pub(super) fn count_with(&self, method: Method, codes: &[Code]) -> u64 {
+        let counters = codes.iter().filter_map(|code| self.methods[method as usize].codes[*code as usize].get());
+        counters.map(Counter::get).sum()
+    }
+
+    pub(super) fn duration(&self, method: Method) -> &DurationHistogram {
+        &self.methods[method as usize].duration
+    }
+
     /// The number of calls of a method that have ended so far.
     pub fn count(&self, method: Method) -> u64 {
         self.methods[method as usize].duration.count()

@@ -54,6 +54,11 @@ impl TransportMetrics {
         }
     }
 
+    pub(super) fn failed_snapshots(&self) -> u64 {
+        let position = COUNTED.iter().position(|(name, ..)| *name == "snapshot_failed");
+        self.counted[position.expect("failed snapshots are counted")].get()
+    }
+
     /// Copies the transport's own counters, which only grow, and sets the number of links.
     pub fn follow(&self, stats: &PeerStats, links: usize) {
         for (counter, (.., of)) in self.counted.iter().zip(COUNTED) {

@@ -74,4 +74,9 @@ impl PoolMetrics {
     pub(crate) fn shed(&self, reason: ShedReason) {
         self.shed[reason as usize].inc();
     }
+
+    /// The calls that were refused because the node or the pool had no room, whoever made them.
+    pub(super) fn refused(&self) -> u64 {
+        self.shed[ShedReason::Overload as usize].get() + self.shed[ShedReason::Full as usize].get()
+    }
 }

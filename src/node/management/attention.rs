@@ -14,6 +14,7 @@ use andante_actor::{
 use andante_api::v1::{Attention, AttentionKind, CampaignPhase, Remark};
 use andante_base::{
     feature,
+    records::DuePlays,
     work::{Job, checkpoint},
 };
 use andante_campaign::{
@@ -29,7 +30,7 @@ use andante_campaign::{
 use andante_cluster::ShardId;
 use andante_files::value::percent;
 use andante_rules::advice;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::time::{Duration, Instant};
 
 use super::{
@@ -70,7 +71,11 @@ pub(super) enum Trouble {
 
 /// The flagged campaigns of the shards that this node leads, by their [`id`].
 #[derive(Debug, Default)]
-pub(super) struct Flags(RwLock<BTreeMap<(ShardId, u64, u32), Trouble>>);
+pub(super) struct Flags {
+    troubles: RwLock<BTreeMap<(ShardId, u64, u32), Trouble>>,
+    /// What all campaigns of these shards should deliver, as of the same round.
+    pub(super) due: Mutex<DuePlays>,
+}
 
 /// Which campaigns the earlier rounds have projected.
 #[derive(Debug, Default)]
@@ -99,7 +104,7 @@ impl Trouble {
 
 impl Flags {
     fn count(&self, kind: AttentionKind) -> usize {
-        self.0.read().values().filter(|trouble| trouble.kind() == kind).count()
+        self.troubles.read().values().filter(|trouble| trouble.kind() == kind).count()
     }
 }
 
@@ -153,7 +158,7 @@ impl Campaigns {
         if shard.cell(campaign.key).is_some_and(|cell| cell.state() == HolderState::Quarantined) {
             return Some(Trouble::Quarantined);
         }
-        let flag = self.flags.0.read().get(&id(shard, campaign)).copied();
+        let flag = self.flags.troubles.read().get(&id(shard, campaign)).copied();
         let Progress { billed, awaited, planned, before, .. } = Progress::of(campaign, shard, now_ms);
         let delivered = billed + awaited - before;
         let was_behind = matches!(flag, Some(Trouble::Behind(_)));
@@ -191,15 +196,14 @@ impl Campaigns {
             self.trouble(campaign, shard, now_ms).filter(|_| self.shards.feature_level() >= feature::ATTENTION)?;
         let whole = whole(campaign);
         let share = percent::<0>;
-        let hindrance =
-            main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms)).map(describe);
+        let hindrance = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
+        let hindrance = hindrance.map(|reason| describe(reason, &campaign.spec));
         let cause = || hindrance.map_or_else(String::new, |(_, cause)| format!(" The main cause is {cause}."));
         let advice = match trouble {
             Trouble::Blocked(_) | Trouble::Quarantined => "",
             Trouble::LowCap(_) => advice::CAP_WAS_TOO_LOW,
-            Trouble::Behind(_) | Trouble::Short(..) => {
-                hindrance.map_or(advice::WIDEN, |(condition, _)| advice::of(condition).remedy)
-            }
+            Trouble::Behind(_) | Trouble::Short(..) => hindrance
+                .map_or(advice::WIDEN, |(condition, _)| advice::fitted(condition, (&*campaign.spec).into()).remedy),
         };
         let reason = match trouble {
             Trouble::Blocked(why) => format!("It cannot deliver, because {why}."),
@@ -248,8 +252,9 @@ impl Chore for Flagger {
             topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
         let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
         if ids != self.led {
-            campaigns.flags.0.write().retain(|(shard, ..), _| ids.contains(shard));
+            campaigns.flags.troubles.write().retain(|(shard, ..), _| ids.contains(shard));
             metrics.set_attention(|kind| campaigns.flags.count(kind));
+            *campaigns.flags.due.lock() = DuePlays::default();
             metrics.booked.set(0);
             metrics.projected_unspent.set(0);
             self.led = ids;
@@ -288,9 +293,11 @@ impl Diagnoses {
         let mut is_cut = false;
         let mut booked_micros = 0i64;
         let mut unspent_micros = 0i64;
+        let mut due = DuePlays::default();
         while let Some(campaign) = scan.next(now_ms).await {
             let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
             stalls.consider(&campaign, now_ms);
+            self.campaigns.add_due_plays(&mut due, &campaign, shard, now_ms);
             let mut trouble = self.campaigns.trouble(&campaign, shard, now_ms);
             if let Some(Trouble::Short(_, offered)) = trouble
                 && shortfall(&campaign, &self.campaigns.delivery(&campaign, shard, now_ms), offered, true) == Some(None)
@@ -317,6 +324,7 @@ impl Diagnoses {
             }
         }
         stalls.examine(&self.topology).await;
+        *self.campaigns.flags.due.lock() = due;
         self.topology.metrics.booked.set(booked_micros);
         self.topology.metrics.projected_unspent.set(unspent_micros);
         projected.round_ms = now_ms;
@@ -340,6 +348,6 @@ impl Diagnoses {
                 flags.insert(id(shard, &campaign), Trouble::Short(campaign.revision, offered));
             }
         }
-        *self.campaigns.flags.0.write() = flags;
+        *self.campaigns.flags.troubles.write() = flags;
     }
 }

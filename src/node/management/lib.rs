@@ -27,6 +27,7 @@ mod cause;
 mod checklist;
 mod chores;
 mod counts;
+mod due;
 mod feed;
 mod for_peers;
 mod forecast;

@@ -6,6 +6,7 @@
 //! - `balance`: nodes with too little or too much, and why the balancer waits.
 //! - `certificates`: certificates that have expired or will soon.
 //! - [`differences`]: replicas whose books differ.
+//! - [`funnel`]: whether requests still lead to billed plays.
 //! - `listener_cost`: what promotion costs the listeners of each surface.
 //! - `network`: links between nodes that do not work.
 //! - [`setup`]: what an operator has not set up yet.
@@ -19,6 +20,7 @@ mod balance;
 pub mod certificates;
 mod digests;
 pub mod disk_trend;
+pub mod funnel;
 mod listener_cost;
 pub(crate) mod network;
 pub mod operation;
@@ -117,10 +119,14 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let Safety { failures: survives, zones } = safety;
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
     let mut troubles = shown.troubles();
-    let mut notes = shown.warnings();
+    let observed = funnel::Observed::new(seen.conditions.values(), seen.now_ms);
+    let mut notes = Vec::from_iter(observed.finding(&funnel::history::read(directory)));
+    notes.extend(shown.warnings());
+    notes.extend(operation::failure(directory, seen.now_ms));
     if !notes.is_empty() {
         verdict += &format!("; {} attention", count_of(notes.len(), "warning needs", "warnings need"));
     }
+    notes.extend(operation::notes(directory));
     notes.extend(shown.notes());
     troubles.extend(certificates::remarks(seen, Expiry::Past));
     notes.extend(certificates::remarks(seen, Expiry::Soon).into_iter().chain(certificates::replacement(seen)));
@@ -147,6 +153,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         booked_micros: seen.conditions.values().map(|of| of.booked_micros).fold(0, u64::saturating_add),
         unspent_micros: seen.conditions.values().map(|of| of.unspent_micros).fold(0, u64::saturating_add),
         zones,
+        funnels: observed.funnels(),
     }
 }
 

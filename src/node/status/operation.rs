@@ -6,9 +6,10 @@ mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use andante_base::finding::Kind;
 use andante_cluster::{
     NodeId, ShardId,
-    directory::{Directory, Operation, OperationStep, OtherNode, StepState},
+    directory::{Directory, Operation, OperationState, OperationStep, OtherNode, StepState},
     host::{BeginOperation, ChangeOperation, Plan},
     placement::{
         execute,
@@ -20,12 +21,15 @@ use andante_cluster::{
 
 pub use self::explain::{Absence, explain_directory, explain_node, explain_shard, leaderless, waits_for};
 use self::progress::{Copied, copied, left_ms};
-use andante_api::v1::{self, OperationKind};
+use andante_api::v1::{self, OperationKind, Remark};
 
 /// Moves at once by default: four would take half the time, but double the slowest scores meanwhile.
 const MOVES_AT_ONCE_DEFAULT: u32 = 1;
 /// Timeout of a step by default.
 const STEP_TIMEOUT_DEFAULT_MS: u64 = 600_000;
+
+/// A failed operation is named for this long.
+pub const FAILED_MS: u64 = 3_600_000;
 
 /// The report of every node, or why there is none.
 pub type Reports = BTreeMap<NodeId, Result<NodeReport, String>>;
@@ -274,9 +278,38 @@ pub fn because(reason: &str) -> String {
     if reason.is_empty() { String::new() } else { format!(": {reason}") }
 }
 
+/// The operations that have failed within the last hour.
+pub fn failed_lately(directory: &Directory, now_ms: u64) -> impl Iterator<Item = &Operation> {
+    let operations = directory.operations.values().map(|operation| &**operation);
+    operations.filter(move |it| it.state() == OperationState::Failed && it.ended_ms + FAILED_MS > now_ms)
+}
+
+/// The status's warning about the latest operation that has failed lately.
+pub(crate) fn failure(directory: &Directory, now_ms: u64) -> Option<Remark> {
+    let failed = failed_lately(directory, now_ms).last()?;
+    Some(Kind::WorkFails.remark(format!("{} has failed{}", title_of(failed), because(&failed.result)), show(failed)))
+}
+
+/// The status's notes about the open operations.
+pub(crate) fn notes(directory: &Directory) -> impl Iterator<Item = Remark> {
+    directory.open_operations().map(|open| {
+        let state = if open.state() == OperationState::Paused { "is paused" } else { "has not ended yet" };
+        Kind::OperationOpen.remark(format!("{} {state}", title_of(open)), show(open))
+    })
+}
+
+fn show(operation: &Operation) -> String {
+    format!("andante cluster ops show {}", operation.operation_id)
+}
+
 fn title_of(operation: &Operation) -> String {
     let why = because(&operation.reason);
-    format!("operation {} ({}, by {}{why})", operation.operation_id, title(&asked_for(operation)), operation.owner)
+    format!(
+        "operation {} ({}, by {}{why})",
+        operation.operation_id,
+        title(&asked_for(operation)),
+        crate::by(&operation.owner)
+    )
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 use andante_cluster::{
-    directory::{Cluster, Cordon, NodeInfo, Replicas},
+    directory::{Cluster, Cordon, NodeInfo, Operation, OperationState, Replicas},
     report::FollowerReport,
 };
 
@@ -501,6 +501,27 @@ fn an_empty_node_a_node_that_leads_everything_and_a_waiting_balancer_are_noted()
     place(&mut view, [[1, 2, 3], [2, 1, 4]]);
     view.report(3).balancer_waits = "node 2 is in maintenance".into();
     assert_eq!(notes(&view), ["automatic balancing waits, because node 2 is in maintenance"]);
+}
+
+#[test]
+fn a_paused_decommission_is_named_in_place_of_its_cordon_and_a_failed_one_for_an_hour() {
+    let mut view = View::of(3);
+    let cordon = Cordon { operation_id: 7, ..Default::default() };
+    view.directory.nodes.get_mut(&3).expect("is there").cordon = Some(cordon);
+    let mut noted = |state: OperationState, ended_ms: u64| {
+        let kind = v1::OperationKind::Decommission.into();
+        let mut operation =
+            Operation { operation_id: 7, kind, node_id: 3, owner: "anna".into(), ended_ms, ..Default::default() };
+        operation.set_state(state);
+        view.directory.operations.insert(7, operation.into());
+        view.now_ms = 2 * operation::FAILED_MS;
+        Vec::from_iter(view.judged().notes.into_iter().map(|note| format!("{}: {}", note.text, note.command)))
+    };
+    let title = "operation 7 (decommission node 3, by anna)";
+    assert_eq!(noted(OperationState::Paused, 0), [format!("{title} is paused: andante cluster ops show 7")]);
+    let failure = format!("{title} has failed: andante cluster ops show 7");
+    assert!(noted(OperationState::Failed, operation::FAILED_MS + 1).contains(&failure));
+    assert!(!noted(OperationState::Failed, operation::FAILED_MS).contains(&failure));
 }
 
 #[test]

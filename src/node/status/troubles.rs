@@ -93,6 +93,10 @@ impl Shown<'_> {
     pub(super) fn notes(&self) -> Vec<Remark> {
         let cordoned = self.nodes.iter().filter_map(|node| {
             let cordon = node.cordon.as_ref().filter(|cordon| cordon.until_ms == 0)?;
+            // An open operation has its own note, and its cordon cannot be removed.
+            if self.seen.directory.open_operations().any(|operation| operation.operation_id == cordon.operation_id) {
+                return None;
+            }
             let why = if cordon.reason.is_empty() { String::new() } else { format!(": {}", cordon.reason) };
             let name = self.name(node.node_id);
             let by = by(&cordon.owner);

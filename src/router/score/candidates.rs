@@ -19,6 +19,8 @@ pub(super) struct Candidates<'a> {
     repeats: Vec<(usize, usize)>,
     /// The positions of the tracks whose relevances are above the range, the highest first.
     pub(super) above_range: Vec<u32>,
+    /// Whether the caller gave any relevance that is out of range.
+    has_invalid: bool,
 }
 
 impl<'a> Candidates<'a> {
@@ -31,8 +33,9 @@ impl<'a> Candidates<'a> {
             // `max` ignores NaN.
             relevances[first] = relevances[first].max(std::mem::replace(&mut relevances[repeat], f64::NAN));
         }
-        let mut candidates = Self { call, tracks, relevances, repeats, above_range: Vec::new() };
-        if call.relevances.iter().any(|relevance| *relevance > RELEVANCE_MAX) {
+        let has_invalid = !call.relevances.iter().all(|relevance| (0.0..=RELEVANCE_MAX).contains(relevance));
+        let mut candidates = Self { call, tracks, relevances, repeats, above_range: Vec::new(), has_invalid };
+        if has_invalid && call.relevances.iter().any(|relevance| *relevance > RELEVANCE_MAX) {
             let above = candidates.by_given_relevance(|_, given| given > RELEVANCE_MAX);
             candidates.above_range = above.into_iter().map(|(position, _)| position).collect();
             candidates.above_range.iter().for_each(|position| candidates.relevances[*position as usize] = f64::NAN);
@@ -80,6 +83,28 @@ impl<'a> Candidates<'a> {
     pub(super) fn below_range(&self) -> impl Iterator<Item = u32> {
         let below = self.by_given_relevance(|_, given| given.is_nan() || given < 0.0);
         below.into_iter().map(|(position, _)| position)
+    }
+
+    /// The number of candidates whose relevances are negative or NaN. The first `own_tracks` ones may lack a relevance.
+    pub(super) fn invalid(&self, own_tracks: usize) -> u32 {
+        if !self.has_invalid {
+            return 0;
+        }
+        let is_invalid = |(position, given): &(usize, &f64)| **given < 0.0 || given.is_nan() && *position >= own_tracks;
+        self.call.relevances.iter().enumerate().filter(is_invalid).count() as u32
+    }
+
+    /// One of the relevances that are out of range, if those are the majority and leave nothing to promote into a slate of
+    /// this length.
+    pub(super) fn typical_invalid(&self, slate_length: usize) -> Option<f64> {
+        if !self.has_invalid {
+            return None;
+        }
+        let usable = self.relevances.iter().filter(|relevance| !relevance.is_nan()).count();
+        if usable > slate_length || 2 * usable >= self.distinct() {
+            return None;
+        }
+        self.call.relevances.iter().copied().find(|relevance| !(0.0..=RELEVANCE_MAX).contains(relevance))
     }
 
     /// The relevances as the caller gave them.
@@ -164,6 +189,27 @@ mod tests {
             let candidates = Candidates::of(&request);
             assert_eq!((&candidates.above_range[..], usable(&candidates)[0]), (&[0, 1][..], None));
             assert_eq!(Vec::from_iter(candidates.below_range()), [5, 2, 4]);
+        }
+    }
+
+    #[test]
+    fn a_request_is_invalid_only_if_its_relevances_leave_nothing_to_promote() {
+        for (relevances, own_tracks, invalid, typical) in [
+            (&[0.9, 0.8, 0.7][..], 0, 0, None),
+            (&[-2.0, -1.0, 0.7], 0, 2, Some(-2.0)),
+            (&[0.9, 0.8, 0.7, -1.0, -1.0, -1.0, -1.0], 0, 4, None),
+            (&[2e6, 3e6, 4e6], 0, 0, Some(2e6)),
+            (&[f64::NAN, 0.8, 0.7, f64::NAN], 2, 1, None),
+        ] {
+            let named: Vec<(&str, f64)> =
+                ["a", "b", "c", "d", "e", "f", "g"].into_iter().zip(relevances.to_vec()).collect();
+            let [request, _] = both_forms(&named);
+            let candidates = Candidates::of(&request);
+            assert_eq!(
+                (candidates.invalid(own_tracks), candidates.typical_invalid(2)),
+                (invalid, typical),
+                "{named:?}"
+            );
         }
     }
 

@@ -147,7 +147,7 @@ fn known_decisions<L>(
     known
 }
 
-fn detail(reason: DecisionReason) -> &'static str {
+pub(super) fn detail(reason: DecisionReason) -> &'static str {
     match reason {
         DecisionReason::Unspecified => "",
         DecisionReason::Promoted => "the campaign promotes the track",

@@ -45,6 +45,7 @@ impl Router {
         count_in_cells(&scoring, &placing, is_remote);
         self.count_in_metrics(&scoring, &placing);
         self.count_request(&scoring, &placing);
+        self.count_in_funnel(&scoring, &placing);
         let (decisions, decisions_omitted) =
             if scoring.explains { self.explain(&scoring, &placing, &played, &losers) } else { (Vec::new(), 0) };
         let coverage = scoring.coverage.report(&self.topology.metrics);

@@ -17,6 +17,7 @@ mod explain;
 mod fanout;
 mod for_peers;
 mod forecast_counts;
+mod funnel;
 mod given_history;
 mod local;
 mod log_records;

@@ -40,6 +40,7 @@ impl Reply for v1::ScoreResponse {
             slate,
             listener_cost,
             used_history: scoring.query.history.is_some(),
+            invalid_candidates: scoring.candidates.invalid(0),
         }
     }
 }

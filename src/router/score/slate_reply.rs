@@ -50,6 +50,7 @@ impl Reply for v1::BuildSlateResponse {
             refused: placing.refused.iter().map(refused).collect(),
             used_history: query.history.is_some(),
             kept_own_slate: organic.rule().is_own,
+            invalid_candidates: candidates.invalid(if organic.rule().is_own { organic.length() } else { 0 }),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use andante_actor::cell::{Cell, ClaimRefused, ScoreQuery, WaitingClaim, track_key};
 use andante_api::v1::{self, ClaimStatus};
 use andante_base::feature;
+use andante_base::funnel::{Counts, Step};
 use andante_campaign::{
     goal::GoalKind,
     guardrails::{History, listener_room, slate_placements},
@@ -26,6 +27,7 @@ use super::{
     history::{history_for_peer, history_from_peer},
     mint::Token,
 };
+use crate::funnel::Surface;
 use crate::{exchange::Carried, forecast_counts::Fate, peer::v1 as peer, router::Router};
 
 /// The pause between two attempts. An allowance takes about one tick to arrive.
@@ -95,7 +97,10 @@ impl Router {
             });
         }
         let decide = |(position, quote): Open, result: Result<Claimed, ClaimStatus>| {
-            self.counters.note(quote.surface, Fate::Claimed, usize::from(result.is_ok() && !hold_out));
+            if result.is_ok() && !hold_out {
+                self.counters.note(quote.surface, Fate::Claimed, 1);
+                self.funnels.count(Surface::Numbered(quote.surface), Counts::of([(Step::Placements, 1)]));
+            }
             results[position] = result.map_or_else(refused, |claimed| placed(&quote, hold_out, claimed));
         };
         for (position, quote) in self.claim_open(&mut claim, open, room, deadline, decide).await {

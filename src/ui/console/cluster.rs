@@ -7,6 +7,7 @@ mod operations;
 mod overview;
 mod picture;
 mod preview;
+pub(crate) mod service;
 mod shard;
 mod traffic;
 

@@ -4,7 +4,7 @@ use super::{
     look::{counted, percent},
     time,
 };
-use andante_api::v1::{Cordon, GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
+use andante_api::v1::{Cordon, Funnel, GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
 use andante_files::value::money_text;
 use andante_status::{by, operation::because};
 
@@ -99,6 +99,23 @@ pub fn listener_cost(surface: &SurfaceCost) -> [String; 6] {
     }
     let [displaced, unmeasured] = [surface.displaced_share, surface.unmeasured_share].map(percent::<0>);
     [surface.surface.clone(), cost, limit, displaced, unmeasured, effect]
+}
+
+/// The headers of the funnel's table.
+pub const FUNNEL_HEADERS: [&str; 7] = [
+    "last ten minutes",
+    "requests",
+    "valid requests",
+    "candidates with a campaign",
+    "placements",
+    "reports",
+    "billed plays",
+];
+
+/// A surface's name and the counts of its steps.
+pub fn funnel(funnel: &Funnel) -> (&str, [u64; 6]) {
+    let Funnel { ref surface, requests, valid_requests, candidates, placements, reports, billed_plays } = *funnel;
+    (surface, [requests, valid_requests, candidates, placements, reports, billed_plays])
 }
 
 /// How much of the booked budgets is projected to stay unspent, if any.

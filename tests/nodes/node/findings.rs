@@ -25,12 +25,12 @@ use super::fixture::{self, Fixture, MovedClock};
 /// In this time, a node has been through all its chores.
 const ROUND: Duration = Duration::from_secs(15);
 
-async fn warnings(node: &Node) -> Vec<v1::Remark> {
+pub(super) async fn warnings(node: &Node) -> Vec<v1::Remark> {
     node.cluster_status(Instant::now() + TIMEOUT).await.notes.into_iter().filter(is_warning).collect()
 }
 
 /// Waits until the status and the gauge have exactly these kinds of warnings. Returns their texts.
-async fn until_warns(node: &Node, kinds: &[&str]) -> String {
+pub(super) async fn until_warns(node: &Node, kinds: &[&str]) -> String {
     for _ in 0..20 {
         let said = warnings(node).await;
         let metrics = node.metrics().encode();
@@ -61,35 +61,101 @@ async fn a_token_in_use_is_named_before_it_expires_and_its_caller_afterwards() {
         let request = v1::CreateTokenRequest { name: name.into(), roles, owners: vec![], ttl_ms: 20 * DAY_MS };
         operator.create_token(request).await.expect("creates")
     };
+    let revoke = async |token: &v1::CreateTokenResponse| {
+        let id = token.access_token.clone().expect("is set").id;
+        operator.revoke_token(v1::RevokeTokenRequest { id }).await.expect("revokes");
+    };
     let scores = async |token: &str| connect(token).score(score_request("track", 1)).await.is_ok();
     let replaced = create("replaced").await;
     let forgotten = create("forgotten").await;
+    let unused = create("unused").await;
+    clock.pass(15 * DAY_MS);
     assert!(scores(&replaced.token).await);
     sleep(ROUND).await;
-    assert_eq!(warnings(&served.node).await, []);
+    assert_eq!(warnings(&served.node).await, [], "a quarter of its life is left");
 
-    clock.pass(7 * DAY_MS);
+    clock.pass(2 * DAY_MS);
     assert!(scores(&replaced.token).await);
     let said = until_warns(&served.node, &["token_expires"]).await;
     assert!(said.contains("replaced") && !said.contains("forgotten"), "{said}");
-    let id = replaced.access_token.expect("is set").id;
-    operator.revoke_token(v1::RevokeTokenRequest { id }).await.expect("revokes");
+    let successor = create("replaced").await;
+    until_warns(&served.node, &[]).await;
+    assert!(scores(&replaced.token).await);
+    until_warns(&served.node, &["token_expires"]).await;
+    revoke(&replaced).await;
     until_warns(&served.node, &[]).await;
 
-    clock.pass(14 * DAY_MS);
+    assert!(scores(&forgotten.token).await);
+    clock.pass(4 * DAY_MS);
+    sleep(10 * ROUND).await;
+    assert!(until_warns(&served.node, &["token_expires"]).await.contains("\"forgotten\" was in use until it expired"));
     // Strangers must not crowd the real caller out.
     for _ in 0..20 {
         assert!(!scores(&AccessToken::generate(&*caller_env().rng).reveal()).await);
     }
+    until_warns(&served.node, &["token_expires", "callers_refused"]).await;
     assert!(!scores(&forgotten.token).await);
-    assert!(until_warns(&served.node, &["callers_refused"]).await.contains("forgotten"));
+    let said = until_warns(&served.node, &["token_expires", "callers_refused", "calls_fail"]).await;
+    assert!(said.contains("promotion stops for the service whose token \"forgotten\" has expired"), "{said}");
     assert_eq!(served.node.cluster_status(Instant::now() + TIMEOUT).await.health(), ClusterHealth::Healthy);
+    revoke(&forgotten).await;
+    until_warns(&served.node, &[]).await;
+
+    revoke(&successor).await;
+    assert!(!scores(&successor.token).await);
+    assert!(until_warns(&served.node, &["callers_refused", "calls_fail"]).await.contains("was revoked"));
     until_warns(&served.node, &[]).await;
 
     // A refused read stops no billing.
-    connect(&forgotten.token).list_owners(v1::ListOwnersRequest::default()).await.expect_err("has expired");
-    assert!(until_warns(&served.node, &["token_expires"]).await.contains("forgotten"));
-    until_warns(&served.node, &[]).await;
+    connect(&unused.token).list_owners(v1::ListOwnersRequest::default()).await.expect_err("has expired");
+    assert!(until_warns(&served.node, &["token_expires"]).await.contains("unused"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_labels_token_raises_nothing_and_a_missing_role_only_warns() {
+    let clock = Arc::new(MovedClock::default());
+    let served = Served::start_as(Setup { auth: true, clock: clock.clone(), ..Setup::default() }).await;
+    let connect = |token: &str| {
+        let config = ClientConfig { token: Some(token.trim().into()), ..ClientConfig::new([served.grpc.to_string()]) };
+        Client::connect(caller_env(), config).expect("a client")
+    };
+    let operator = connect(&std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there"));
+    let create = async |owners: &[&str], ttl_ms| {
+        let owners = owners.iter().map(|owner| (*owner).to_owned()).collect();
+        let request =
+            v1::CreateTokenRequest { name: "reader".into(), roles: vec![v1::Role::Reader.into()], owners, ttl_ms };
+        operator.create_token(request).await.expect("creates")
+    };
+    let label = create(&["lowtide"], DAY_MS).await;
+    let is_silent_after_a_mistake = async || {
+        connect(&label.token).score(score_request("track", 1)).await.expect_err("is refused");
+        sleep(ROUND).await;
+        warnings(&served.node).await.is_empty()
+    };
+    assert!(is_silent_after_a_mistake().await, "while it is valid");
+    clock.pass(2 * DAY_MS);
+    assert!(is_silent_after_a_mistake().await, "when it has expired");
+    let id = label.access_token.clone().expect("is set").id;
+    operator.revoke_token(v1::RevokeTokenRequest { id }).await.expect("revokes");
+    assert!(is_silent_after_a_mistake().await, "when it was revoked");
+
+    connect(&create(&[], 0).await.token).score(score_request("track", 1)).await.expect_err("lacks the role");
+    until_warns(&served.node, &["callers_refused"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exporter_that_has_stopped_is_named_until_its_reader_is_deleted() {
+    let mut service = Service::start().await;
+    let mut feed = v1::feed_service_client::FeedServiceClient::new(service.served.channel.clone());
+    let name = || "warehouse".to_owned();
+    feed.create_feed_reader(v1::CreateFeedReaderRequest { name: name(), ..Default::default() }).await.expect("creates");
+    service.place().await;
+    service.report().await;
+    assert_eq!(warnings(&service.served.node).await, []);
+    service.pass(1).await;
+    assert!(until_warns(&service.served.node, &["feed_lags"]).await.contains("\"warehouse\""));
+    feed.delete_feed_reader(v1::DeleteFeedReaderRequest { name: name() }).await.expect("deletes");
+    until_warns(&service.served.node, &[]).await;
 }
 
 #[tokio::test(start_paused = true)]

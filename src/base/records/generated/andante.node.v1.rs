@@ -619,6 +619,42 @@ pub struct ReadConditionResponse {
     /// Sentences about the busiest campaigns and owners of the requested shard, if the node leads it.
     #[prost(string, repeated, tag = "24")]
     pub busiest: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The node's part of each surface's funnel. Empty before level 8.
+    #[prost(message, repeated, tag = "25")]
+    pub funnels: ::prost::alloc::vec::Vec<SurfaceFunnel>,
+    /// True if the node has counted for the funnel's whole window. False before level 8.
+    #[prost(bool, tag = "26")]
+    pub has_whole_window: bool,
+    /// What the campaigns that the node leads should deliver. Not set before level 8.
+    #[prost(message, optional, tag = "27")]
+    pub due: ::core::option::Option<DuePlays>,
+}
+/// What one node has counted of a surface. Each list has one entry for each step of the funnel.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SurfaceFunnel {
+    #[prost(string, tag = "1")]
+    pub surface: ::prost::alloc::string::String,
+    /// The counts of the whole window, and those of its latest part.
+    #[prost(uint64, repeated, tag = "2")]
+    pub counts: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub latest_counts: ::prost::alloc::vec::Vec<u64>,
+    /// The commonest reason for which traffic has failed to reach the step, or an empty text.
+    #[prost(string, repeated, tag = "4")]
+    pub causes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What the running campaigns should deliver in one window of the funnel.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct DuePlays {
+    /// The campaigns that have money and could deliver now.
+    #[prost(uint64, tag = "1")]
+    pub campaigns: u64,
+    /// The plays that their plans want.
+    #[prost(double, tag = "2")]
+    pub planned: f64,
+    /// The plays that they get if they go on as they have delivered so far.
+    #[prost(double, tag = "3")]
+    pub usual: f64,
 }
 /// The time in which a certificate is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1060,6 +1096,77 @@ pub mod condition_service_server {
     impl<T> tonic::server::NamedService for ConditionServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
+}
+/// The past of the funnels.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FunnelHistory {
+    /// All surfaces together.
+    #[prost(message, optional, tag = "1")]
+    pub service: ::core::option::Option<SurfaceHistory>,
+    /// The busiest surfaces that have had placements, by name.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub surfaces: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        SurfaceHistory,
+    >,
+}
+/// The past of one funnel.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SurfaceHistory {
+    /// When it was first recorded, in UTC milliseconds.
+    #[prost(uint64, tag = "1")]
+    pub first_ms: u64,
+    /// The hour of the first entries of the next two lists, counted from 1970.
+    #[prost(uint64, tag = "2")]
+    pub first_hour: u64,
+    /// For each hour, its requests and those of its quietest window.
+    #[prost(uint64, repeated, tag = "3")]
+    pub requests: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "4")]
+    pub lowest_requests: ::prost::alloc::vec::Vec<u64>,
+    /// The requests of the latest two busy windows, and the end of the later one in UTC milliseconds.
+    #[prost(uint64, repeated, tag = "5")]
+    pub busy_requests: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "6")]
+    pub busy_ms: u64,
+    /// One entry for each step that is compared with the step before it.
+    #[prost(message, repeated, tag = "7")]
+    pub steps: ::prost::alloc::vec::Vec<StepHistory>,
+}
+/// What usually reaches a step of the funnel, and what has been missing lately.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StepHistory {
+    /// Fading sums of what was counted at the step before, and at this step.
+    #[prost(double, tag = "1")]
+    pub usual_input: f64,
+    #[prost(double, tag = "2")]
+    pub usual_output: f64,
+    /// The sum of the latest windows in a row in which too little has reached the step.
+    #[prost(message, optional, tag = "3")]
+    pub shortfall: ::core::option::Option<StepEvidence>,
+    /// The end of the first and of the last of these windows, in UTC milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub until_ms: u64,
+    /// The commonest cause in the last of them.
+    #[prost(string, tag = "6")]
+    pub cause: ::prost::alloc::string::String,
+}
+/// What has reached a step in some time, against what should have.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct StepEvidence {
+    /// The counts of the step before, and of this step.
+    #[prost(double, tag = "1")]
+    pub input: f64,
+    #[prost(double, tag = "2")]
+    pub output: f64,
+    /// The output that would have been usual.
+    #[prost(double, tag = "3")]
+    pub expected: f64,
+    /// The plays that the campaigns should have got meanwhile. It is 0 if they lack nothing.
+    #[prost(double, tag = "4")]
+    pub due: f64,
 }
 /// The keys that are valid now.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -130,7 +130,7 @@ impl Guard {
         };
         if let (Needs::Role(role), None) = (needs, &person) {
             let authorization = request.headers().get(AUTHORIZATION).map(http::HeaderValue::as_bytes);
-            self.node.access().note_refusal(role, authorization, denied);
+            self.node.access().note_refusal(role, authorization, denied, self.node.agreed_ms());
         }
         let status = Status::from(ApiError::Denied(denied));
         if let Some(method) = method {

@@ -9,15 +9,21 @@ use std::{
 use andante_api::v1;
 use andante_base::{
     feature,
+    funnel::{Counts, Step},
     rpc::{Method, Pool},
     work::Refused,
 };
+use andante_campaign::{spec::is_surface, token::surface_hash};
 use andante_management::{ReadError, requests::error::ApiError};
-use andante_router::{ScoreCall, SlateCall};
+use andante_router::{
+    ScoreCall, SlateCall,
+    funnel::{Cause, Surface},
+};
 use futures::future::{BoxFuture, Either};
 use http::HeaderMap;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, body::Body, metadata::MetadataMap};
+use tonic_types::FieldViolation;
 use tower::{Layer, Service, service_fn};
 
 use super::{
@@ -25,6 +31,9 @@ use super::{
     codec::{decode, grpc},
     validate_scores,
 };
+
+/// The status quotes at most this many characters of an invalid value.
+const QUOTED_CHARS_MAX: usize = 40;
 
 const METHODS: [Method; 3] = [Method::BuildSlate, Method::Score, Method::Claim];
 
@@ -121,7 +130,7 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
     let call = request.get_ref();
     api.answer(Method::BuildSlate, request.metadata(), &call.score.fields.request_id, |deadline| async move {
         let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        validate_scores::build_slate(call).map_err(ApiError::Invalid)?;
+        validate_scores::build_slate(call).map_err(|violations| invalid(api, &call.score.fields, violations))?;
         require_offers(api)?;
         if !api.node.router().can_score() {
             let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
@@ -142,7 +151,7 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
     api.answer(Method::Score, request.metadata(), &call.fields.request_id, |deadline| async move {
         // Admission comes first: under overload even validation costs too much.
         let _permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        validate_scores::score(call).map_err(ApiError::Invalid)?;
+        validate_scores::score(call).map_err(|violations| invalid(api, &call.fields, violations))?;
         if call.fields.offers {
             require_offers(api)?;
         }
@@ -169,6 +178,23 @@ async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response
         Ok(v1::ClaimResponse { results })
     })
     .await
+}
+
+/// Counts an invalid request in the funnel, and returns its refusal.
+fn invalid(api: &Api, request: &v1::ScoreRequest, violations: Vec<FieldViolation>) -> ApiError {
+    let v1::ScoreRequest { surface, market, dry_run, .. } = request;
+    if let Some(FieldViolation { field, description, .. }) = violations.first().filter(|_| !dry_run) {
+        let cause = || {
+            let given = [("surface", surface), ("market", market)].into_iter().find(|(name, _)| name == field);
+            let quoted = given.map(|(_, value)| String::from_iter(value.chars().take(QUOTED_CHARS_MAX)));
+            let quoted = quoted.map(|value| format!(", but is {value:?}")).unwrap_or_default();
+            Cause::Text(format!("requests are refused, because `{field}` {description}{quoted}").into())
+        };
+        let surface =
+            if is_surface(surface) { Surface::Named(surface, surface_hash(surface)) } else { Surface::UNKNOWN };
+        api.node.router().funnels.count_loss(surface, Counts::of([(Step::Requests, 1)]), Step::Valid, cause);
+    }
+    ApiError::Invalid(violations)
 }
 
 fn require_offers(api: &Api) -> Result<(), ApiError> {

@@ -1,17 +1,19 @@
 //! What only this node can know of the cluster's job. The status collects it from all nodes.
 
 use andante_api::v1::Remark;
-use andante_base::{finding::Kind, words::counted};
+use andante_base::{finding::Kind, metrics::Symptoms, words::counted};
 use andante_status::disk_trend::{DiskTrend, SAMPLE_EVERY};
 use tokio::time::Instant;
 
-use super::{caps, sampled::Sampled};
+use super::{caps, feed_readers::FeedReaders, sampled::Sampled};
 
 #[derive(Default)]
 pub(super) struct OwnFindings {
     disk: DiskTrend,
     /// When the disk was last sampled, and the minutes that it had left then.
     sampled: Option<(Instant, Option<u64>)>,
+    feed: FeedReaders,
+    symptoms: Symptoms,
     latest: Vec<Remark>,
 }
 
@@ -19,12 +21,15 @@ impl OwnFindings {
     /// Collects the findings, and logs each kind when it appears.
     pub(super) fn sample(
         &mut self,
-        Sampled { host, topology, access, management, clock, .. }: &Sampled,
+        Sampled { host, topology, access, management, clock, metrics, full_tables, .. }: &Sampled,
     ) -> Vec<Remark> {
         let node = topology.me;
         let mut findings = access.findings(clock.agreed_ms());
         findings.extend(management.findings());
         findings.extend(caps::finding(topology));
+        findings.extend(self.feed.sample(topology));
+        findings.extend(self.symptoms.sample(metrics, node));
+        findings.extend(full_tables.lock().iter().cloned());
         for (task, cause) in host.tasks().restarting() {
             let text = format!("the task {task:?} of node {node} keeps restarting. Please report that it {cause}");
             findings.push(Kind::WorkFails.remark(text, ""));

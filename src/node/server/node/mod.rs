@@ -12,6 +12,7 @@ mod certificates;
 mod cluster_settings;
 mod condition;
 mod config;
+mod feed_readers;
 mod findings;
 mod keys;
 mod market_weeks;

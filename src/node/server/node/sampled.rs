@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use andante_api::v1::Remark;
 use andante_base::{access::Access, clock::NodeClock, metrics::Metrics, settings::SettingsInForce};
 use andante_cluster::{env::Blocking, host::Host};
 use andante_management::Management;
 use andante_router::{Router, topology::Topology};
+use parking_lot::Mutex;
 
 use super::{activity::Recorder, condition::OwnCondition};
 
@@ -22,6 +24,8 @@ pub(super) struct Sampled {
     pub(super) blocking: Arc<dyn Blocking>,
     pub(super) access: Arc<Access>,
     pub(super) max_campaigns: u64,
+    /// The findings about the tables, as they were measured last.
+    pub(super) full_tables: Mutex<Vec<Remark>>,
     /// Port on which clients reach the node; 0: not known.
     pub(super) client_port: u32,
 }

@@ -1,24 +1,17 @@
 //! Looks at all parts of the node once a second: for its metrics, its recent activity and its own condition.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::{cmp::Reverse, collections::VecDeque, sync::Arc};
 
 use andante_actor::shard::Role;
 use andante_base::{
     metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
     rpc::Method,
+    surface_list::CachedNames,
     telemetry,
 };
-use andante_cluster::{
-    directory::{Directory, OperationState},
-    placement::fitness::Unfit,
-    storage::LogStats,
-};
+use andante_cluster::{directory::Directory, placement::fitness::Unfit, storage::LogStats};
 use andante_router::topology::Topology;
-use andante_status::Condition;
+use andante_status::{Condition, operation::failed_lately};
 use tokio::{
     task::JoinHandle,
     time::{Duration, Instant, MissedTickBehavior, interval, sleep},
@@ -34,8 +27,6 @@ const EVERY: Duration = Duration::from_secs(1);
 const TABLES_EVERY: Duration = Duration::from_secs(10);
 /// A period of the work by campaign lasts this many samples.
 const WORK_SAMPLES: u64 = 30;
-/// A failed operation is counted for this long.
-const FAILED_MS: u64 = 3_600_000;
 /// The rate of scores covers this many samples.
 const RATE_SAMPLES: usize = 10;
 
@@ -54,7 +45,7 @@ pub(super) fn start(sampled: Sampled) -> [JoinHandle<()>; 5] {
 }
 
 async fn sample(sampled: Arc<Sampled>) {
-    let Sampled { host, topology, router, clock, metrics, condition, client_port, access, .. } = &*sampled;
+    let Sampled { host, topology, router, management, clock, metrics, condition, client_port, access, .. } = &*sampled;
     let mut times = interval(EVERY);
     times.set_missed_tick_behavior(MissedTickBehavior::Delay);
     metrics.process_start.set((clock.wall_ms() / 1_000) as i64);
@@ -63,6 +54,7 @@ async fn sample(sampled: Arc<Sampled>) {
     let mut scores = Rate::default();
     let mut watch = CertificateWatch::default();
     let mut findings = OwnFindings::default();
+    let surfaces = CachedNames::default();
     metrics.set_findings(&[]);
     for sample in 1u64.. {
         times.tick().await;
@@ -80,7 +72,11 @@ async fn sample(sampled: Arc<Sampled>) {
         let clock_untrusted = !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead());
         let scored = metrics.rpc.count(Method::Score) + metrics.rpc.count(Method::BuildSlate);
         super::caps::sample(topology, condition.usable_memory_bytes());
+        let directory = host.directory().borrow().clone();
         condition.set(Condition {
+            funnels: router.funnels.sample(&surfaces.get(&directory)),
+            has_whole_window: router.funnels.has_whole_window(),
+            due: Some(management.due_plays()),
             findings: findings.sample(&sampled).into_iter().map(Into::into).collect(),
             has_other_data: host.unfit() == Some(Unfit::OtherData),
             busiest: Vec::new(),
@@ -124,31 +120,29 @@ async fn sample(sampled: Arc<Sampled>) {
         metrics.disk_low.set(host.disk_low().into());
         metrics.disk_full.set(host.disk_full().into());
         metrics.leading_shards.set(topology.shards.iter().filter(|shard| shard.role() == Role::Leading).count() as i64);
-        let directory = host.directory().borrow().clone();
         operations(&directory, clock.now_ms(), metrics);
         backups(&directory, clock.now_ms(), metrics);
         metrics.catalog_campaigns.set(topology.catalog.campaigns() as i64);
         metrics.catalog_tracks.set(topology.catalog.tracks() as i64);
         lag(topology, metrics);
         money(topology, metrics);
-        feed(topology, clock.now_ms(), metrics);
     }
 }
 
-async fn measure_tables(Sampled { topology, router, access, max_campaigns, metrics, .. }: &Sampled) {
+async fn measure_tables(Sampled { topology, router, access, max_campaigns, metrics, full_tables, .. }: &Sampled) {
     loop {
-        for (table, share) in tables::fills(topology, router, access, *max_campaigns) {
+        let fills = tables::fills(topology, router, access, *max_campaigns);
+        for (table, share) in fills {
             metrics.set_table_fill(table, share);
         }
+        *full_tables.lock() = tables::findings(&fills);
         sleep(TABLES_EVERY).await;
     }
 }
 
 /// Counts operations, cordons and moving shards.
 fn operations(directory: &Directory, now_ms: u64, metrics: &Metrics) {
-    let has_failed = |state, ended_ms| state == OperationState::Failed && ended_ms + FAILED_MS > now_ms;
-    let failed = directory.operations.values().filter(|operation| has_failed(operation.state(), operation.ended_ms));
-    metrics.failed_operations.set(failed.count() as i64);
+    metrics.failed_operations.set(failed_lately(directory, now_ms).count() as i64);
     metrics.open_operations.set(directory.open_operations().count() as i64);
     metrics.cordoned_nodes.set(directory.nodes.values().filter(|node| node.is_cordoned(now_ms)).count() as i64);
     metrics.known_nodes.set(directory.nodes.len() as i64);
@@ -202,23 +196,6 @@ fn lag(topology: &Topology, metrics: &Metrics) {
     }
 }
 
-fn feed(topology: &Topology, now_ms: u64, metrics: &Metrics) {
-    let mut readers = BTreeMap::new();
-    let mut largest = (0, 0);
-    for shard in topology.shards.iter().filter(|shard| shard.role() == Role::Leading) {
-        let backlog = shard.book().backlog();
-        largest = largest.max((backlog.bytes, backlog.limit_bytes));
-        for (reader, _, oldest_ms) in backlog.readers {
-            let [lag_s, dropped]: &mut [u64; 2] = readers.entry(reader.name).or_default();
-            *lag_s = (now_ms.saturating_sub(oldest_ms.unwrap_or(now_ms)) / 1_000).max(*lag_s);
-            *dropped += reader.dropped_rows;
-        }
-    }
-    metrics.set_feed_readers(&readers);
-    metrics.feed_backlog.set(largest.0.cast_signed());
-    metrics.feed_limit.set(largest.1.cast_signed());
-}
-
 /// Books and actors keep the sums: it costs the same with any number of campaigns.
 fn money(topology: &Topology, metrics: &Metrics) {
     let shown = |micros: u128| u64::try_from(micros).unwrap_or(u64::MAX);
@@ -245,8 +222,9 @@ fn money(topology: &Topology, metrics: &Metrics) {
 mod tests {
     use andante_cluster::{
         ShardId,
-        directory::{Cordon, NodeInfo, Operation, Replicas},
+        directory::{Cordon, NodeInfo, Operation, OperationState, Replicas},
     };
+    use andante_status::operation::FAILED_MS;
 
     use super::*;
 

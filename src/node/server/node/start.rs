@@ -196,6 +196,7 @@ impl Node {
             blocking,
             access: self.access.clone(),
             max_campaigns: self.settings.max_campaigns,
+            full_tables: Default::default(),
             client_port: config.client_port.into(),
         }));
         if config.feature_level >= CLUSTER_SETTINGS {

@@ -2,7 +2,8 @@
 //!
 //! A new table either evicts, or gets a row here and a remedy under `AndanteTableFills` in `deploy/alerts.md`.
 
-use andante_base::{access::Access, blocked, feature, owners, surface_list};
+use andante_api::v1::Remark;
+use andante_base::{access::Access, blocked, feature, finding::Kind, owners, surface_list};
 use andante_campaign::{
     book::Book,
     limits::{ACCOUNTS_PER_SHARD_MAX, ADJUSTMENTS_MAX, CAMPAIGNS_PER_SHARD_MAX, FEED_READERS_MAX, HISTORY_KEPT_MS},
@@ -10,6 +11,9 @@ use andante_campaign::{
 use andante_cluster::directory::MAX_NODES;
 use andante_router::{Router, topology::Topology};
 use andante_rules::register;
+
+/// The status names a table above this share of its limit.
+const NEARLY_FULL: f64 = 0.8;
 
 /// The name of each table, and the share of its limit that it takes. Of a table that every shard has, the fullest replica
 /// on this node counts.
@@ -47,6 +51,19 @@ pub(super) fn fills(
         ("suspensions", suspensions),
         ("tracks", fullest(Book::registered_tracks, register::shard_tracks_max(topology.shards.count()) as usize)),
     ]
+}
+
+/// The findings about the tables that are nearly full. Their texts are the same on every node.
+pub(super) fn findings(fills: &[(&'static str, f64)]) -> Vec<Remark> {
+    let finding = |(table, _): &(&str, f64)| {
+        let text = format!(
+            "the table `{table}` is more than {:.0} % full, and takes no new entries at its limit. The page on alerts has \
+             its remedy",
+            100.0 * NEARLY_FULL
+        );
+        Kind::LimitNear.remark(text, "")
+    };
+    fills.iter().filter(|(_, share)| *share > NEARLY_FULL).map(finding).collect()
 }
 
 /// The adjustments that a new one cannot replace yet.

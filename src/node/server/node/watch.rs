@@ -1,8 +1,13 @@
-//! Judges the cluster at intervals, so that the metrics have the same findings as the status.
+//! Judges the cluster at intervals, so that the metrics have the same findings as the status, and records its funnels.
 
 use andante_api::v1::GetClusterStatusResponse;
-use andante_cluster::host::Leadership;
-use andante_status::{self as status, Difference, Reports, Seen};
+use andante_base::{directory_setting, funnel::WINDOW_MS};
+use andante_cluster::host::{Host, Leadership, SettingError};
+use andante_status::{
+    self as status, Difference, Reports, Seen,
+    funnel::{Observed, history},
+};
+use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::{
@@ -20,6 +25,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, clock, .. }: &Sampled) {
     let mut earlier_reports = Reports::new();
     let mut logged: Vec<Difference> = Vec::new();
+    let mut window = clock.now_ms() / WINDOW_MS;
     loop {
         sleep(EVERY).await;
         let leadership = *host.directory_leadership().borrow();
@@ -29,6 +35,7 @@ pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, c
         let before = std::mem::take(&mut earlier_reports);
         let mut judged = GetClusterStatusResponse::default();
         let mut found = Vec::new();
+        let has_window_ended = std::mem::replace(&mut window, clock.now_ms() / WINDOW_MS) != window;
         if leads || is_alone {
             let (reports, catalogs, conditions) = tokio::join!(
                 host.reports_without_probes(deadline),
@@ -50,6 +57,9 @@ pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, c
                 unverified_hours: unverified_hours(clock),
             });
             earlier_reports = reports;
+            if leads && has_window_ended {
+                record_funnels(host, &Observed::new(conditions.values(), clock.now_ms())).await;
+            }
         } else if !host.differing().is_empty() {
             note_differences(host, &condition.and_others(host, deadline).await);
         }
@@ -65,5 +75,19 @@ pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, c
             tracing::error!(shard, index, ?majority, ?others, "the replicas of a shard have different data");
         }
         logged = found;
+    }
+}
+
+/// Adds a window to the history of the funnels. A cluster without traffic writes nothing.
+async fn record_funnels(host: &Host, observed: &Observed) {
+    let earlier = history::read(&host.directory().borrow());
+    if history::with_window(&earlier, observed) == earlier {
+        return;
+    }
+    let written = directory_setting::change(host, history::SETTING, Instant::now() + NODE_TIMEOUT, |directory| {
+        Ok::<_, SettingError>((history::with_window(&history::read(directory), observed).encode_to_vec(), ()))
+    });
+    if let Err(error) = written.await {
+        tracing::debug!(%error, "a window of the funnels could not be recorded");
     }
 }

@@ -13,7 +13,9 @@ use andante_ui_shared::{
     json,
     look::{counted, mb, table},
     output::Output,
-    status::{Reach, catalog, cordoned, directory_duty, leader, probe, remarks, replicas, with_shards},
+    status::{
+        FUNNEL_HEADERS, Reach, catalog, cordoned, directory_duty, funnel, leader, probe, remarks, replicas, with_shards,
+    },
     typed,
 };
 use comfy_table::Table;
@@ -146,6 +148,11 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     let nodes = node_table(status, false);
     let shards = shard_table(status, false);
     let links = link_table(&status.nodes).map(|table| format!("{table}\n")).unwrap_or_default();
+    let mut funnels = table(FUNNEL_HEADERS);
+    for (surface, counts) in status.funnels.iter().map(funnel) {
+        funnels.add_row(std::iter::once(surface.to_owned()).chain(counts.map(|count| count.to_string())));
+    }
+    let funnels = if funnels.is_empty() { String::new() } else { format!("{funnels}\n") };
     let mut costs = table(["surface", "listener cost", "limit", "displaced share", "not measured", "effect"]);
     costs.add_rows(status.listener_costs.iter().map(andante_ui_shared::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
@@ -157,8 +164,11 @@ fn describe(status: &GetClusterStatusResponse) -> String {
             format!("the set-up has {}, which `andante cluster setup` lists\n", counted(count.into(), "open item"))
         }
     };
-    let verdict =
-        format!("{nodes}\n{links}{shards}\n{costs}{unspent}{setup}{}: {}", json::name(status.health()), status.verdict);
+    let verdict = format!(
+        "{nodes}\n{links}{shards}\n{funnels}{costs}{unspent}{setup}{}: {}",
+        json::name(status.health()),
+        status.verdict
+    );
     status.troubles.iter().chain(&status.notes).fold(verdict, |said, Remark { text, command, .. }| {
         let next = if command.is_empty() { String::new() } else { format!("\nnext: {command}") };
         format!("{said}\n{text}{next}")
@@ -260,7 +270,7 @@ fn shard_table(status: &GetClusterStatusResponse, has_loads: bool) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use andante_api::v1::{Cordon, ReplicaStatus, ShardStatus};
+    use andante_api::v1::{Cordon, Funnel, ReplicaStatus, ShardStatus};
 
     fn status() -> GetClusterStatusResponse {
         let replica = |node_id, lag_entries, follows| ReplicaStatus {
@@ -306,6 +316,7 @@ mod tests {
                 remark("node 3 (c:7402) does not answer", "andante cluster replace 3"),
                 remark("the state store of node 2 hangs: restart the node", ""),
             ],
+            funnels: vec![Funnel { surface: "radio".into(), requests: 600, billed_plays: 387, ..Default::default() }],
             notes: vec![remark("node 3 is cordoned", "andante cluster uncordon 3")],
             ..Default::default()
         }
@@ -322,6 +333,8 @@ mod tests {
             "1.2 ms",
             "under-replicated",
             "1 (term 4)",
+            "billed plays",
+            "387",
         ] {
             assert!(text.contains(part), "{part} is not in\n{text}");
         }

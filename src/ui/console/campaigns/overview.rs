@@ -1,7 +1,8 @@
 //! The first page. For a visitor with a single owner, it is that owner's page.
 
 use andante_api::v1::{
-    CampaignOrder, CampaignPhase, GetReportRequest, ListCampaignsRequest, ReportDimension, Role, SetupItem,
+    CampaignOrder, CampaignPhase, GetClusterStatusResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
+    Role, SetupItem,
 };
 use andante_ui_shared::report::{Report, due_micros};
 use askama::Template;
@@ -20,6 +21,7 @@ use super::{
 };
 use crate::{
     chart::Unit,
+    cluster::service::{self, Funnels, Notices},
     fields::link,
     missing::{Missing, within},
     setup,
@@ -39,12 +41,15 @@ struct Data {
     setup: Vec<SetupItem>,
     /// The JSON of `andante report --by day`.
     days: Option<Report>,
+    /// The JSON of `andante cluster status`, unless the visitor is a label.
+    cluster: Option<GetClusterStatusResponse>,
 }
 
 #[derive(Template)]
 #[template(path = "campaigns/overview.html")]
 struct Page<'a> {
     may_edit: bool,
+    service: Option<(Notices, Funnels)>,
     /// The title and the risk of each thing that is not set up. The list is folded once campaigns run.
     setup: Vec<(String, String)>,
     has_campaigns: bool,
@@ -73,7 +78,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
         ..Default::default()
     };
     let of_period = GetReportRequest { period: period::chosen(&visit.query), ..Default::default() };
-    let (days, setup, attention, running) = tokio::join!(
+    let (cluster, days, setup, attention, running) = tokio::join!(
+        within(PART_MAX, service::status(&visit)),
         within(PART_MAX, read_report(&visit, vec![ReportDimension::Day], of_period)),
         Box::pin(setup::open_items(&visit)),
         within(PART_MAX, Listed::read_attention(&visit, "")),
@@ -82,13 +88,14 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let mut missing = Missing::of(&visit);
     let running = missing.note_unless_refused("the running campaigns", running)?;
     let attention = missing.note("the campaigns that need attention", attention);
+    let cluster = missing.note("the status of the cluster", cluster).flatten();
     let (days, refusal) = match days {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, Some(problem)),
         days => (missing.note("the results", days), None),
     };
     let mut missing = missing.into_messages();
     missing.extend(running.iter().chain(&attention).find_map(|listed| listed.missing(&visit)));
-    let data = Data { attention, running, missing, setup, days };
+    let data = Data { attention, running, missing, setup, days, cluster };
     let currency = &visit.info.currency;
     let panels =
         |days: &Report| [spend::spent_by_day(days, Unit::Money(currency)), spend::plays_by_day(days, "Not billed")];
@@ -97,6 +104,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         period: data.days.as_ref().map(|days| dates::of_report(&days.summary)).unwrap_or_default(),
         results: data.days.iter().flat_map(results).collect(),
         panels: data.days.iter().flat_map(panels).flatten().collect(),
+        service: data.cluster.as_ref().map(|status| (Notices::new(status), Funnels::new(status))),
         may_edit: visit.may(Role::Campaign),
         setup: data.setup.iter().map(|item| (setup::title(item), item.risk.clone())).collect(),
         has_campaigns: data.running.as_ref().is_none_or(|listed| listed.total() != Some(0)),

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use andante_api::v1::{
-    BackupStatus, ClusterHealth, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load, Remark,
-    Role, ShardStatus,
+    BackupStatus, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load, Remark, Role, ShardStatus,
 };
 use andante_base::finding::is_warning;
 use andante_status::REBALANCE;
@@ -19,6 +18,7 @@ use super::{
     nodes::Nodes,
     picture::{self, NodeShards},
     recent_status,
+    service::{Funnels, health},
     traffic::Traffic,
 };
 use crate::{
@@ -89,6 +89,7 @@ struct Cluster<'a> {
     picture: Vec<NodeShards>,
     shards: Vec<ShardRow>,
     traffic: Traffic,
+    funnels: Funnels,
     listener_costs: Vec<[String; 6]>,
     unspent: Option<String>,
     backups: Vec<BackupRow<'a>>,
@@ -104,11 +105,7 @@ impl<'a> Cluster<'a> {
         let numbered = status.shards.iter().map(|shard| ShardRow::new(shard.shard.to_string(), shard));
         let directory = status.directory.iter().map(|directory| ShardRow::new("Directory".into(), directory));
         Self {
-            health: match status.health() {
-                ClusterHealth::Healthy => Badge::new("ok", "Healthy"),
-                ClusterHealth::Degraded => Badge::new("warn", "Degraded"),
-                ClusterHealth::Unavailable | ClusterHealth::Unspecified => Badge::new("bad", "Unavailable"),
-            },
+            health: health(status),
             verdict: sentence(&status.verdict),
             troubles: [sentences(&status.troubles), warnings].concat(),
             imbalances,
@@ -120,6 +117,7 @@ impl<'a> Cluster<'a> {
             picture: picture::present(status),
             shards: numbered.chain(directory).collect(),
             traffic: Traffic::new(&status.nodes),
+            funnels: Funnels::new(status),
             listener_costs: status.listener_costs.iter().map(status::listener_cost).collect(),
             unspent: status::unspent(status),
             backups: status.backups.iter().map(|backup| BackupRow::new(backup, status.collected_ms)).collect(),

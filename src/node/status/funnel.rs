@@ -1,0 +1,175 @@
+//! Watches the result: whether requests still lead to billed plays.
+//!
+//! Each node counts the [steps](Step) of each surface for the last ten minutes. The directory's leader adds these counts to a
+//! [`history`] every ten minutes. A step has collapsed if it gets less than a third of what is usual, and chance cannot
+//! explain that.
+//!
+//! | step | what is usual |
+//! |---|---|
+//! | requests | The surface's requests at this time on earlier days ([`requests`]) |
+//! | valid requests, candidates, placements, billed plays | The step's usual share of the step before it ([`shares`]) |
+//!
+//! Reports may come days after their placements, so no count shows that they have stopped. The leaders of the campaigns
+//! see that in their tokens, and report it as a finding of its own.
+
+pub mod history;
+mod requests;
+mod shares;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use andante_api::v1::{self, Remark};
+use andante_base::{
+    finding::Kind,
+    funnel::{Counts, STEPS, Step},
+    records::{DuePlays, FunnelHistory, SurfaceFunnel},
+};
+
+use crate::Condition;
+
+/// A step is low if it gets less than this share of what is usual.
+const LOW_SHARE: f64 = 1.0 / 3.0;
+/// It has collapsed if it also lacks this many standard deviations of a random count. That takes 25 expected events.
+const DEVIATIONS: f64 = 5.0;
+
+fn is_low(count: f64, usual: f64) -> bool {
+    count < LOW_SHARE * usual
+}
+
+fn has_collapsed(count: f64, usual: f64) -> bool {
+    is_low(count, usual) && usual - count >= DEVIATIONS * usual.sqrt()
+}
+
+/// The recent traffic of one surface, or of all, on all nodes together.
+#[derive(Debug, Clone, Default)]
+struct Traffic {
+    window: Counts,
+    latest: Counts,
+    /// For each step, the cause from the node and the surface that have lost most, with the weight of that loss.
+    causes: [(u64, String); STEPS],
+}
+
+impl Traffic {
+    fn add(&mut self, funnel: &SurfaceFunnel) {
+        let counts = Counts::from_list(&funnel.counts);
+        self.window += counts;
+        self.latest += Counts::from_list(&funnel.latest_counts);
+        for (step, cause) in funnel.causes.iter().enumerate().take(STEPS).skip(1) {
+            let loss = counts.0[step - 1] / counts.0[step].saturating_add(1);
+            if !cause.is_empty() && loss >= self.causes[step].0 {
+                self.causes[step] = (loss, cause.clone());
+            }
+        }
+    }
+}
+
+/// What the nodes have said about their traffic and their campaigns.
+#[derive(Debug, Clone, Default)]
+pub struct Observed {
+    now_ms: u64,
+    surfaces: BTreeMap<String, Traffic>,
+    service: Traffic,
+    due: DuePlays,
+    /// Whether each of the nodes has counted for the whole window.
+    is_whole: bool,
+}
+
+/// What a collapse shows, the weightiest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Weight {
+    /// Promotion or billing is being lost, so somebody should be woken.
+    Certain,
+    /// The surface is new, or its traffic may only have paused or moved.
+    Doubtful,
+    /// It is worth a mention only beside another collapse.
+    Hint,
+}
+
+/// A step that has collapsed.
+struct Collapse<'a> {
+    /// It is `None` for all surfaces together.
+    surface: Option<&'a str>,
+    step: Step,
+    weight: Weight,
+    /// The counts, and then the cause as one or more sentences without the last full stop.
+    figures: String,
+    cause: String,
+}
+
+impl Observed {
+    /// Adds up the conditions of the nodes.
+    pub fn new<'a>(conditions: impl IntoIterator<Item = &'a Condition>, now_ms: u64) -> Self {
+        let mut observed = Self { now_ms, is_whole: true, ..Self::default() };
+        for condition in conditions {
+            observed.is_whole &= condition.has_whole_window;
+            let due = condition.due.unwrap_or_default();
+            observed.due.campaigns += due.campaigns;
+            observed.due.planned += due.planned;
+            observed.due.usual += due.usual;
+            for funnel in &condition.funnels {
+                observed.surfaces.entry(funnel.surface.clone()).or_default().add(funnel);
+                observed.service.add(funnel);
+            }
+        }
+        observed
+    }
+
+    /// The table of the status.
+    pub(crate) fn funnels(&self) -> Vec<v1::Funnel> {
+        let funnel = |(surface, traffic): (&String, &Traffic)| {
+            let [requests, valid_requests, candidates, placements, reports, billed_plays] = traffic.window.0;
+            let surface = surface.clone();
+            v1::Funnel { surface, requests, valid_requests, candidates, placements, reports, billed_plays }
+        };
+        self.surfaces.iter().map(funnel).collect()
+    }
+
+    /// The one finding about the funnel, if a step has collapsed.
+    pub(crate) fn finding(&self, history: &FunnelHistory) -> Option<Remark> {
+        let losses = shares::collapses(self, history);
+        let silences = requests::collapses(self, history);
+        let kind = match losses.iter().chain(&silences).map(|collapse| collapse.weight).min()? {
+            Weight::Certain => Kind::FunnelStopped,
+            Weight::Doubtful => Kind::FunnelDoubtful,
+            Weight::Hint => return None,
+        };
+        // A mistake in a surface's name silences one surface, but its cause shows on another one.
+        let named = worst_loss(&losses).or_else(|| silences.iter().min_by_key(|silence| silence.weight))?;
+        let mut text = named.describe();
+        let mut silent_surfaces = silences.iter().filter_map(|silence| silence.surface);
+        if let Some(other) = silent_surfaces.find(|surface| Some(*surface) != named.surface) {
+            text += &format!(". The surface {other:?} has lost its requests meanwhile");
+        }
+        Some(kind.remark(text, ""))
+    }
+}
+
+/// The weightiest and earliest of these collapses. If it is one of all surfaces, a surface with the same one says more.
+fn worst_loss<'a, 'b>(losses: &'a [Collapse<'b>]) -> Option<&'a Collapse<'b>> {
+    let worst = losses.iter().min_by_key(|loss| (loss.weight, loss.step))?;
+    let same_on_a_surface = losses.iter().find(|loss| loss.step == worst.step && loss.surface.is_some());
+    Some(same_on_a_surface.filter(|_| worst.surface.is_none()).unwrap_or(worst))
+}
+
+impl Collapse<'_> {
+    fn describe(&self) -> String {
+        let Self { surface, step, figures, cause, .. } = self;
+        let what = if *step == Step::Billed { "billing" } else { "promotion" };
+        let place = surface.map(|surface| format!(" on the surface {surface:?}")).unwrap_or_default();
+        format!("{what} stops at the step \"{}\"{place}: {figures}. {cause}", name(*step))
+    }
+}
+
+/// What a step counts, as the status's table calls it.
+pub fn name(step: Step) -> &'static str {
+    match step {
+        Step::Requests => "requests",
+        Step::Valid => "valid requests",
+        Step::Candidates => "candidates with a campaign",
+        Step::Placements => "placements",
+        Step::Reports => "reports",
+        Step::Billed => "billed plays",
+    }
+}
