@@ -68,7 +68,9 @@ impl Client {
     pub async fn request_slate(&self, request: &v1::BuildSlateRequest) -> Result<v1::BuildSlateResponse, CallError> {
         self.shared.budget.earn();
         let send = |service, request| async move { SlateServiceClient::new(service).build_slate(request).await };
-        self.call(Kind::Building, self.deadlines.claim, request, send).await
+        let reply: v1::BuildSlateResponse = self.call(Kind::Building, self.deadlines.claim, request, send).await?;
+        self.log_invalid_candidates(reply.invalid_candidates);
+        Ok(reply)
     }
 }
 

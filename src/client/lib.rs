@@ -104,7 +104,10 @@ mod track;
 mod unsupported;
 mod with_history;
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use andante_env::CallerEnv;
 use andante_env::Opaque;
@@ -160,6 +163,7 @@ struct Shared {
     budget: Budget,
     outage: Outage,
     releases: Arc<Semaphore>,
+    has_logged_invalid_candidates: AtomicBool,
     /// Present if the client uses this machine's network, so that another runtime can connect in the same way.
     config: Option<ClientConfig>,
     /// They follow the nodes and their names, and end with the client.
@@ -200,6 +204,7 @@ impl Client {
                 budget: Budget::default(),
                 outage: Outage::default(),
                 releases: Arc::new(Semaphore::new(RELEASES_MAX)),
+                has_logged_invalid_candidates: AtomicBool::new(false),
                 config: kept,
                 _tasks: tasks,
             })),

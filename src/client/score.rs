@@ -1,7 +1,11 @@
 //! Score.
 
 use andante_macros::boxed;
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::{
+    cmp::Reverse,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use andante_env::Backoff;
 
@@ -28,10 +32,21 @@ impl Client {
     #[boxed]
     pub async fn score(&self, request: v1::ScoreRequest) -> Result<v1::ScoreResponse, CallError> {
         let mut reply = self.best_reply(&request).await?;
+        self.log_invalid_candidates(reply.invalid_candidates);
         if request.slots > 0 && request.slate_length > 0 && reply.slate.is_empty() {
             reply.slate = slate::with_slots(&request, &reply.placements);
         }
         Ok(reply)
+    }
+
+    /// Logs the first reply that has invalid candidates, because the call itself succeeds.
+    pub(super) fn log_invalid_candidates(&self, count: u32) {
+        if count > 0 && !self.shared.has_logged_invalid_candidates.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                count,
+                "candidates cannot be promoted, because their relevances are negative or not a number. This is logged only once"
+            );
+        }
     }
 
     async fn best_reply(&self, request: &v1::ScoreRequest) -> Result<v1::ScoreResponse, CallError> {

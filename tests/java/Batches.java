@@ -7,6 +7,8 @@ import andante.v1.OutcomeResult;
 import andante.v1.OutcomeStatus;
 import andante.v1.ReportRequest;
 import andante.v1.ReportResponse;
+import andante.v1.ScoreRequest;
+import andante.v1.ScoreResponse;
 import com.google.protobuf.ByteString;
 import io.grpc.Status;
 import java.time.Duration;
@@ -47,8 +49,18 @@ final class Batches {
         Retries.check(LOGGED, List.of());
         eventsThatWereNotCountedAreLogged();
         onlyTheFirstInvalidEventIsLogged();
+        onlyTheFirstReplyWithInvalidCandidatesIsLogged();
         valuesOutOfRangeAreNamed();
         System.out.println("passed");
+    }
+
+    private static void onlyTheFirstReplyWithInvalidCandidatesIsLogged() throws Exception {
+        ScoreResponse reply = ScoreResponse.newBuilder().setInvalidCandidates(2).build();
+        try (Prepared node = new Prepared(reply, reply)) {
+            node.client.score(ScoreRequest.getDefaultInstance(), Duration.ofSeconds(30));
+            node.client.score(ScoreRequest.getDefaultInstance(), Duration.ofSeconds(30));
+            Retries.check(LOGGED.stream().filter(line -> line.startsWith("2 candidates")).count(), 1L);
+        }
     }
 
     private static void fullBatchesAreSentAtOnceAndTheRestOnClose() throws Exception {

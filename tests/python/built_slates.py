@@ -97,6 +97,13 @@ class BuiltSlates(Blocking):
             slate = client.build_slate(RELEVANCES, 2, **WHO)
         self.assertEqual((slate.tracks, slate.error.code()), (["a", "b"], grpc.StatusCode.INVALID_ARGUMENT))
 
+    def test_only_the_first_reply_with_invalid_candidates_is_logged(self):
+        replies = [BuildSlateResponse(tracks=BUILT.tracks, invalid_candidates=count) for count in (0, 2, 3)]
+        client, _ = self.serve(*replies)
+        with self.assertLogs("andante", "WARNING") as logs:
+            self.assertEqual([client.build_slate(RELEVANCES, 2, **WHO).error for _ in replies], [None] * 3)
+        self.assertEqual([line.getMessage()[:12] for line in logs.records], ["2 candidates"])
+
     def test_during_an_outage_only_probes_that_promote_nothing_are_sent(self):
         probed = threading.Event()
 

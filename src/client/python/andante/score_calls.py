@@ -45,6 +45,7 @@ class ScoreCalls:
         self._outage = Outage(nodes, self.score)
         self._usages = Usages()
         self._logged_refusals: set[grpc.StatusCode] = set()
+        self._has_logged_invalid_candidates = False
 
     async def promote(
         self,
@@ -178,6 +179,16 @@ class ScoreCalls:
         if isinstance(error, RefusedError) and error.code() not in self._logged_refusals:
             self._logged_refusals.add(error.code())
             logging.getLogger("andante").warning("a slate has no promotion, because its request was refused: %s", error)
+
+    def _log_invalid_candidates(self, count: int) -> None:
+        """Logs the first reply that has invalid candidates, because the call itself succeeds."""
+        if count and not self._has_logged_invalid_candidates:
+            self._has_logged_invalid_candidates = True
+            logging.getLogger("andante").warning(
+                "%d candidates cannot be promoted, because their relevances are negative or not a number. "
+                "This is logged only once",
+                count,
+            )
 
     async def offers(
         self,
@@ -381,6 +392,7 @@ class ScoreCalls:
                 if not await deadline.pause(error.retry_after_s):
                     raise final(error, placements_lost) from None
             else:
+                self._log_invalid_candidates(reply.invalid_candidates)
                 if placements_lost:
                     reply = _without_lifts(request, reply)
                 if wants_slate and not reply.slate:

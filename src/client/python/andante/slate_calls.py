@@ -211,6 +211,7 @@ class SlateCalls(ScoreCalls):
             self._outage.record_failure(error, request, deadline_s, CLAIM_DEADLINE_S, self._request_slate)
             raise
         self._outage.record_answer()
+        self._log_invalid_candidates(reply.invalid_candidates)
         return reply
 
 

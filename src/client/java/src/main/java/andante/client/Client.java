@@ -48,6 +48,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
@@ -129,6 +130,7 @@ public final class Client implements AutoCloseable {
     private final Health health;
     private final ScheduledExecutorService reconnects;
     final Outage outage;
+    private final AtomicBoolean hasLoggedInvalidCandidates = new AtomicBoolean();
     /** The open batchers, whose events must be reported before the connections close. */
     final Set<OutcomeBatcher> batchers;
 
@@ -454,6 +456,7 @@ public final class Client implements AutoCloseable {
             try {
                 ScoreResponse reply = scoreStub(left).score(asked);
                 Refusals.rejectPreview(asked, reply);
+                logInvalidCandidates(reply.getInvalidCandidates());
                 boolean keptSlots = asked.getSlots() == request.getSlots();
                 return withSlate(request, keptSlots ? reply : withoutLifts(request, reply));
             } catch (StatusRuntimeException e) {
@@ -464,6 +467,14 @@ public final class Client implements AutoCloseable {
                     asked = request.toBuilder().setSlots(0).build();
                 }
             }
+        }
+    }
+
+    /** Logs the first reply that has invalid candidates, because the call itself succeeds. */
+    void logInvalidCandidates(int count) {
+        if (count > 0 && !hasLoggedInvalidCandidates.getAndSet(true)) {
+            String problem = " candidates cannot be promoted, because their relevances are negative or not a number.";
+            System.getLogger("andante").log(System.Logger.Level.WARNING, count + problem + " This is logged only once");
         }
     }
 

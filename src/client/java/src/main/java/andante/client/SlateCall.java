@@ -178,6 +178,7 @@ final class SlateCall {
 
     private Slate answered(BuildSlateResponse reply) {
         client.outage.recordAnswer();
+        client.logInvalidCandidates(reply.getInvalidCandidates());
         if (own.isPresent() && reply.getKeptOwnSlate()) {
             return own.get().promoted(reply);
         }
