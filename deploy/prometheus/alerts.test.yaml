@@ -869,7 +869,7 @@ tests:
   - name: each warning of the status fires until it is gone, and a mere note does not
     interval: 1m
     input_series:
-      - { series: 'andante_status_findings{job="andante",kind="callers_refused"}', values: '1x10 0x10' }
+      - { series: 'andante_status_findings{job="andante",kind="calls_fail"}', values: '1x10 0x10' }
       - { series: 'andante_status_findings{job="andante",kind="reports_stopped"}', values: '1x10 0x10' }
       - { series: 'andante_status_findings{job="andante",kind="supervisor_restarts"}', values: '1x10 0x10' }
       - { series: 'andante_status_findings{job="andante",kind="token_expires"}', values: '1x10 0x10' }
@@ -883,9 +883,9 @@ tests:
       - alertname: AndanteBillingStops
         eval_time: 8m
         exp_alerts:
-          - exp_labels: { job: andante, kind: callers_refused, severity: critical }
+          - exp_labels: { job: andante, kind: calls_fail, severity: critical }
             exp_annotations:
-              summary: "Promotion or billing has stopped: callers_refused"
+              summary: "Promotion or billing has stopped: calls_fail"
               runbook: deploy/alerts.md#andantebillingstops
           - exp_labels: { job: andante, kind: reports_stopped, severity: critical }
             exp_annotations:

@@ -1,18 +1,6 @@
-# Alert rules for Andante. They expect one cluster in a Prometheus job named `andante`. deploy/alerts.md has a section
-# for each alert that explains what to do. It also describes the metrics, except for `up`, which Prometheus creates for
-# every target.
-#
-# To link each rule to its section in your copy of that page:
-#   sed 's,runbook: ,runbook_url: https://git.example/andante/blob/main/,' deploy/prometheus/alerts.yaml > alerts.yaml
-#
-# To apply the rules with the Prometheus Operator:
-#   {
-#       echo "apiVersion: monitoring.coreos.com/v1"
-#       echo "kind: PrometheusRule"
-#       echo "metadata: { name: andante, namespace: andante }"
-#       echo "spec:"
-#       sed 's/^/  /' alerts.yaml
-#   } | kubectl apply -f -
+# Optional alert rules for Andante, with one rule for each metric that can show a failure. The eight rules of
+# recommended-alerts.yaml cover the same failures, and that file says how to install either one. deploy/alerts.md has a
+# section for each alert.
 groups:
   - name: andante-cluster
     rules:
@@ -354,7 +342,7 @@ groups:
           runbook: deploy/alerts.md#andantedisklow
 
       - alert: AndanteBillingStops
-        expr: max by (job, kind) (andante_status_findings{kind=~"callers_refused|reports_stopped|supervisor_restarts"}) > 0
+        expr: max by (job, kind) (andante_status_findings{kind=~"funnel_stopped|calls_fail|reports_stopped|supervisor_restarts"}) > 0
         for: 3m
         labels: { severity: critical }
         annotations:
@@ -362,7 +350,7 @@ groups:
           runbook: deploy/alerts.md#andantebillingstops
 
       - alert: AndanteStatusWarns
-        expr: max by (job, kind) (andante_status_findings{kind=~"token_expires|month_overdue|clock_unconfirmed|disk_fills|work_fails|cap_memory_full"}) > 0
+        expr: max by (job, kind) (andante_status_findings{kind=~"funnel_doubtful|callers_refused|token_expires|month_overdue|clock_unconfirmed|disk_fills|work_fails|cap_memory_full"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -1,5 +1,5 @@
 # An example Prometheus configuration for Andante. The alerts expect the job to be named `andante`.
-rule_files: [alerts.yaml]
+rule_files: [recommended-alerts.yaml]
 scrape_configs:
   - job_name: andante
     scrape_interval: 15s

@@ -7,7 +7,7 @@ import subprocess
 from image import REPOSITORY
 from runtime import Container, Runtime, fetch
 
-RULES = REPOSITORY / "deploy/prometheus/alerts.yaml"
+RULES = [str(REPOSITORY / "deploy/prometheus" / name) for name in ("recommended-alerts.yaml", "alerts.yaml")]
 # The scrapes are repeated for this long, which is enough for every alert about the present state.
 MINUTES = 31
 
@@ -32,7 +32,7 @@ def complaint(runtime: Runtime, values: dict[str, str]) -> str:
         "promql_expr_test": [{"expr": 'ALERTS{alertstate="firing"}', "eval_time": f"{MINUTES}m", "exp_samples": []}],
     }
     file = runtime.folder / "alerts.test.json"
-    file.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "1m", "tests": [test]}))
+    file.write_text(json.dumps({"rule_files": RULES, "evaluation_interval": "1m", "tests": [test]}))
     ended = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
     return ended.stdout + ended.stderr if ended.returncode else ""
 

@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, fs, io::Cursor, path::Path};
 use andante_base::{
     config,
     feature::FEATURE_LEVEL,
+    finding,
     metrics::Metrics,
     settings::{ClusterSettings, Kind},
 };
@@ -17,6 +18,8 @@ use andante_tools::trace::{Format, Reader};
 use crate::pages::{PAGES, Page, repository};
 
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yaml");
+const RECOMMENDED_ALERTS: &str = include_str!("../../deploy/prometheus/recommended-alerts.yaml");
+const TESTS_OF_RECOMMENDED_ALERTS: &str = include_str!("../../deploy/prometheus/recommended-alerts.test.yaml");
 const TESTS_OF_ALERTS: &str = include_str!("../../deploy/prometheus/alerts.test.yaml");
 
 fn page(path: &str) -> &'static Page {
@@ -133,16 +136,44 @@ fn the_example_trace_is_one() {
     assert!(rows[2].click && rows[2].hour == Some(15));
 }
 
+fn alerts(rules: &str) -> Vec<&str> {
+    rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect()
+}
+
 #[test]
 fn every_alert_has_a_section_and_a_test() {
-    let alerts: Vec<&str> = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
-    assert!(!alerts.is_empty());
-    for alert in alerts {
-        let section = format!("\n### {alert}\n");
-        assert!(page("deploy/alerts.md").text.contains(&section), "{alert} has no section in deploy/alerts.md");
-        let link = format!("runbook: deploy/alerts.md#{}\n", alert.to_lowercase());
-        assert!(ALERTS.contains(&link), "{alert} does not lead to its section");
-        assert!(TESTS_OF_ALERTS.contains(&format!("- alertname: {alert}\n")), "{alert} is not tested");
+    for (rules, tests) in [(RECOMMENDED_ALERTS, TESTS_OF_RECOMMENDED_ALERTS), (ALERTS, TESTS_OF_ALERTS)] {
+        assert!(!alerts(rules).is_empty());
+        for alert in alerts(rules) {
+            let section = format!("\n### {alert}\n");
+            assert!(page("deploy/alerts.md").text.contains(&section), "{alert} has no section in deploy/alerts.md");
+            let link = format!("runbook: deploy/alerts.md#{}\n", alert.to_lowercase());
+            assert!(rules.contains(&link), "{alert} does not lead to its section");
+            assert!(tests.contains(&format!("- alertname: {alert}\n")), "{alert} is not tested");
+        }
+    }
+}
+
+#[test]
+fn eight_alerts_cover_every_finding_that_needs_action() {
+    use finding::Kind::*;
+    assert!(alerts(RECOMMENDED_ALERTS).len() <= 8);
+    // Only the command line can find a node of another cluster.
+    let notes = [
+        OtherCluster,
+        AuthorityReplacement,
+        TwoNodes,
+        UpgradeHeld,
+        NoListenerCostLimit,
+        ZoneSurvived,
+        Uneven,
+        BalancerWaits,
+    ];
+    let watched: BTreeSet<&str> = RECOMMENDED_ALERTS.split(['"', '|']).collect();
+    for kind in finding::Kind::ALL {
+        let name = kind.name();
+        assert_eq!(watched.contains(name), !notes.contains(kind), "{name}");
+        assert!(page("deploy/alerts.md").text.contains(&format!("`{name}`")), "{name} has no remedy");
     }
 }
 
@@ -152,7 +183,9 @@ fn every_metric_that_is_named_exists() {
     let mut known: BTreeSet<&str> = metrics.descriptions().iter().map(|metric| metric.name.as_str()).collect();
     known.extend(andante_ingest::METRICS.map(|(name, _)| name));
     let pages = PAGES.iter().filter(|page| page.path.starts_with("deploy/")).map(|page| page.text.as_str());
-    let words = pages.chain([ALERTS]).flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+    let words = pages
+        .chain([RECOMMENDED_ALERTS, ALERTS])
+        .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for metric in words.filter(|word| word.starts_with("andante_")) {
         let name = metric.strip_suffix("_bucket").unwrap_or(metric);
         assert!(known.contains(name), "there is no metric {metric}");
