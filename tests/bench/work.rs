@@ -45,12 +45,15 @@ const CALL: &str = "--call";
 /// The functions through which Rust's allocations and reallocations enter mimalloc.
 const ALLOCATING: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
 
+/// The task of an actor. Its steps fall into the calls of one row or another by chance, so they are not counted.
+const ACTORS: &str = "ractor::actor::ActorRuntime<TActor>::start::{{closure}}::{{closure}}::{{closure}}";
+
 /// The calls that give each campaign an actor and an allowance, and the calls that are counted for each row.
 const WARM_UP_CALLS: u64 = 3_000;
 const COUNTED_CALLS: u64 = 250;
 const WARM_UP_AT_ONCE: usize = 2;
-/// A call takes a few milliseconds of virtual time, so the counted calls of a row fit between two ticks.
 const CALLS_AT_ONCE: usize = 50;
+/// Each row begins after the next tick, so that the actors have renewed their allowances.
 const TICK_MS: u64 = 100;
 const SLATE_LENGTH: u32 = 10;
 const FREQUENCY_CAP: u32 = 3;
@@ -97,6 +100,7 @@ fn count(folder: &Path) -> anyhow::Result<()> {
     let output = Command::new("valgrind")
         .args(["--quiet", "--tool=callgrind", "--compress-strings=no"])
         .args(["--zero-before=work::counted_calls", "--dump-after=work::counted_calls"])
+        .args([&format!("--toggle-collect={ACTORS}"), "--collect-atstart=yes"])
         .arg(format!("--callgrind-out-file={}", folder.join("profile").display()))
         .arg(std::env::current_exe()?)
         .arg(CALL)
