@@ -186,8 +186,8 @@ async def campaigns(run: Run, tracks: list[int], chance: random.Random) -> None:
         errors = abs(rows / plays.clip(1)[:, None] - 1)
         for title, chosen in [("all", np.ones_like(is_short)), ("limited", is_short)]:
             projected, line = errors[chosen].mean(0)
-            # With steady traffic and prompt reports, a straight line is as good as any projection, and chance decides which
-            # one is closer. `projection.py` has late reports, and there the projection must be better.
+            # With steady traffic and prompt reports, a straight line is as good as any projection, and chance decides
+            # which one is closer. `projection.py` has late reports, and there the projection must be better.
             worse = errors[chosen, 0] - errors[chosen, 1]
             is_no_worse = worse.mean() <= 3 * worse.std(ddof=1) / np.sqrt(len(worse))
             figure = f"{projected:.1%} against {line:.1%} of a straight line"
