@@ -20,8 +20,10 @@ pub enum Step {
     Candidates,
     /// The placements that these candidates got.
     Placements,
-    /// The reported plays.
+    /// The reports of these placements.
     Reports,
+    /// Those of them that are neither skips nor unused placements. The status's table leaves this step out.
+    Played,
     /// The billed ones among them.
     Billed,
 }

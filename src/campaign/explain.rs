@@ -105,7 +105,7 @@ reasons! {
     /// The placements are on plan only if reports come that may never come.
     AwaitsMissingReports: "it is behind its plan, and is keeping money for plays whose reports are missing",
     /// No stage is known to block, but the campaign has had no placement lately.
-    NoPlacements: "it is behind its plan and has placed nothing lately, but has had too few candidates to show why",
+    NoPlacements: "it is behind its plan, and has placed nothing lately",
     /// The campaign places, but has had no billed play lately.
     NoBillings: "it is behind its plan, and none of its recent placements has billed",
     /// A new campaign with a late window has had no report yet.

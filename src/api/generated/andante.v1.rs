@@ -7174,7 +7174,7 @@ pub struct Funnel {
     /// The placements that were handed out, apart from hold-outs.
     #[prost(uint64, tag = "5")]
     pub placements: u64,
-    /// The reported plays and skips. Repeated reports and unused placements are left out.
+    /// The reported plays, skips and unused placements, apart from repeated reports.
     #[prost(uint64, tag = "6")]
     pub reports: u64,
     /// The plays that were billed.

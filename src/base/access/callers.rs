@@ -134,7 +134,7 @@ impl Access {
         let mut findings = self.callers.locked_out.findings(Kind::CallsFail);
         findings.extend(self.callers.known.findings(Kind::CallersRefused));
         findings.extend(self.callers.unknown.findings(Kind::CallersRefused));
-        findings.extend(self.old_tokens().iter().take(NAMED_MAX).map(|token| {
+        findings.extend(self.old_tokens(now_ms).iter().take(NAMED_MAX).map(|token| {
             let state = if token.is_valid(now_ms) { "is in use, and expires" } else { "was in use until it expired" };
             let text = format!(
                 "the access token {:?} {state} at {}. Give its users a new one, and then revoke {}",
@@ -148,8 +148,8 @@ impl Access {
     }
 
     /// The tokens that were used in the last part of their lives, and that have been neither revoked nor replaced. A token
-    /// is replaced once it has not been used since a later one with its name was created.
-    fn old_tokens(&self) -> Vec<Arc<TokenInfo>> {
+    /// is replaced if a later one has its name, and it has not been used since that one was created or since its own end.
+    fn old_tokens(&self, now_ms: u64) -> Vec<Arc<TokenInfo>> {
         if self.callers.expiring.read().is_empty() {
             return Vec::new();
         }
@@ -157,8 +157,13 @@ impl Access {
         let mut old = Vec::new();
         self.callers.expiring.write().retain(|(_, id), used_ms| {
             let Some(token) = tokens.iter().find(|token| token.id == *id) else { return false };
-            let is_replaced =
-                tokens.iter().any(|other| other.name == token.name && other.created_ms > *used_ms.get_mut());
+            let used_ms = *used_ms.get_mut();
+            let has_gone_quiet = !token.is_valid(now_ms) && token.is_valid(used_ms);
+            let replaces = |other: &TokenInfo| {
+                other.created_ms > used_ms
+                    || has_gone_quiet && other.created_ms > token.created_ms && other.is_valid(now_ms)
+            };
+            let is_replaced = tokens.iter().any(|other| other.name == token.name && replaces(other));
             old.extend((!is_replaced).then(|| Arc::clone(token)));
             !is_replaced
         });

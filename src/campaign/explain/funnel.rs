@@ -13,8 +13,8 @@ const ASSUMED_PASSED: f64 = 0.5;
 const LOSSES_MANY: f64 = 20.0;
 
 /// A placement or a billing is recent for this long, or for as long as the plan needs for this many plays.
-const RECENT_MS: f64 = 900_000.0;
-const RECENT_PLAYS: f64 = 5.0;
+const RECENT_MS: f64 = 30_000.0;
+const RECENT_PLAYS: f64 = 10.0;
 
 /// Decayed counts of a campaign's recent traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -93,6 +93,11 @@ impl Funnel {
     /// The time of the latest step with traffic, if there was one.
     pub(crate) fn last_traffic_ms(&self) -> Option<u64> {
         (self.last_traffic_ms > 0).then_some(self.last_traffic_ms)
+    }
+
+    /// The time of the latest step with a placement, if there was one.
+    pub fn last_take_ms(&self) -> Option<u64> {
+        (self.last_take_ms > 0).then_some(self.last_take_ms)
     }
 
     /// Returns the reason that has removed most candidates before they could become opportunities. It is `None` if

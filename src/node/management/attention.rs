@@ -20,6 +20,7 @@ use andante_base::{
 use andante_campaign::{
     book::CampaignState,
     explain::{
+        LostReason,
         attention::{can_judge, is_short},
         projection::{Basis, Delivery},
     },
@@ -197,6 +198,10 @@ impl Campaigns {
         let whole = whole(campaign);
         let share = percent::<0>;
         let hindrance = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
+        // Too little time has passed to find the main cause, so the obstacle that `explain` names stands in.
+        let present = || shard.cell(campaign.key)?.status().diagnosis.first();
+        let is_of_traffic = |reason: &LostReason| matches!(reason, LostReason::NoTraffic | LostReason::LittleTraffic);
+        let hindrance = hindrance.or_else(|| present().filter(|reason| !is_of_traffic(reason)));
         let hindrance = hindrance.map(|reason| describe(reason, &campaign.spec));
         let cause = || hindrance.map_or_else(String::new, |(_, cause)| format!(" The main cause is {cause}."));
         let advice = match trouble {

@@ -12,6 +12,10 @@ use crate::{
     scan::phase,
 };
 
+/// A campaign has stopped placing if it has had no placement for this long, and would usually have got this many plays.
+const STARVED_AFTER_MS: f64 = 60_000.0;
+const STARVED_AFTER_PLAYS: f64 = 10.0;
+
 impl Management {
     /// What the campaigns that this node leads should deliver in one window of the funnel.
     pub fn due_plays(&self) -> DuePlays {
@@ -48,6 +52,12 @@ impl Campaigns {
         let windows_left = (week.mass(now_ms, spec.end_ms) / window_ms).max(1.0);
         let wanted = (budget - delivered).max(0.0) / windows_left;
         sum.planned += wanted;
-        sum.usual += wanted.min((delivered - before).max(0.0) / elapsed_windows);
+        let usual = wanted.min((delivered - before).max(0.0) / elapsed_windows);
+        sum.usual += usual;
+        let placed_ms = shard.cell(campaign.key).and_then(|cell| cell.status().diagnosis.funnel.last_take_ms());
+        let silent_ms = placed_ms.map_or(0.0, |placed_ms| week.mass(placed_ms, now_ms));
+        if silent_ms >= STARVED_AFTER_MS && usual * silent_ms / window_ms >= STARVED_AFTER_PLAYS {
+            sum.starved += usual;
+        }
     }
 }

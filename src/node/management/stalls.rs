@@ -94,7 +94,7 @@ fn describe(stalled: &[(String, Stall)]) -> Option<Remark> {
         count => format!(" The same is true of at least {}.", words::counted(count, "other campaign")),
     };
     let text = format!(
-        "reports have stopped: {placements} placements of the campaign {name:?} since about {} have had none, so their \
+        "reports have stopped: {placements} placements of the campaign {name:?} since about {} have had none in time, so their \
          plays do not bill.{others} Check the service or the job that reports outcomes",
         words::moment(*since_ms)
     );

@@ -7,7 +7,7 @@
 //! | step | what is usual |
 //! |---|---|
 //! | requests | The surface's requests at this time on earlier days ([`requests`]) |
-//! | valid requests, candidates, placements, billed plays | The step's usual share of the step before it ([`shares`]) |
+//! | valid requests, candidates, placements, full and billed plays | The step's usual share of the step before it ([`shares`]) |
 //!
 //! Reports may come days after their placements, so no count shows that they have stopped. The leaders of the campaigns
 //! see that in their tokens, and report it as a finding of its own.
@@ -18,7 +18,7 @@ mod shares;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, Remark};
 use andante_base::{
@@ -33,6 +33,9 @@ use crate::Condition;
 const LOW_SHARE: f64 = 1.0 / 3.0;
 /// It has collapsed if it also lacks this many standard deviations of a random count. That takes 25 expected events.
 const DEVIATIONS: f64 = 5.0;
+
+/// The finding lists this many further surfaces.
+const OTHERS_NAMED: usize = 8;
 
 fn is_low(count: f64, usual: f64) -> bool {
     count < LOW_SHARE * usual
@@ -49,6 +52,8 @@ struct Traffic {
     latest: Counts,
     /// For each step, the cause from the node and the surface that have lost most, with the weight of that loss.
     causes: [(u64, String); STEPS],
+    /// Whether that cause against placements is that the campaigns want none.
+    campaigns_rest: bool,
 }
 
 impl Traffic {
@@ -60,6 +65,9 @@ impl Traffic {
             let loss = counts.0[step - 1] / counts.0[step].saturating_add(1);
             if !cause.is_empty() && loss >= self.causes[step].0 {
                 self.causes[step] = (loss, cause.clone());
+                if step == Step::Placements as usize {
+                    self.campaigns_rest = funnel.campaigns_rest;
+                }
             }
         }
     }
@@ -108,6 +116,7 @@ impl Observed {
             observed.due.campaigns += due.campaigns;
             observed.due.planned += due.planned;
             observed.due.usual += due.usual;
+            observed.due.starved += due.starved;
             for funnel in &condition.funnels {
                 observed.surfaces.entry(funnel.surface.clone()).or_default().add(funnel);
                 observed.service.add(funnel);
@@ -119,7 +128,7 @@ impl Observed {
     /// The table of the status.
     pub(crate) fn funnels(&self) -> Vec<v1::Funnel> {
         let funnel = |(surface, traffic): (&String, &Traffic)| {
-            let [requests, valid_requests, candidates, placements, reports, billed_plays] = traffic.window.0;
+            let [requests, valid_requests, candidates, placements, reports, _, billed_plays] = traffic.window.0;
             let surface = surface.clone();
             v1::Funnel { surface, requests, valid_requests, candidates, placements, reports, billed_plays }
         };
@@ -138,6 +147,11 @@ impl Observed {
         // A mistake in a surface's name silences one surface, but its cause shows on another one.
         let named = worst_loss(&losses).or_else(|| silences.iter().min_by_key(|silence| silence.weight))?;
         let mut text = named.describe();
+        let others = losses.iter().filter_map(|loss| loss.surface).filter(|surface| Some(*surface) != named.surface);
+        let others: BTreeSet<String> = others.take(OTHERS_NAMED).map(|surface| format!("{surface:?}")).collect();
+        if !others.is_empty() {
+            text += &format!(". A step has also collapsed on {}", Vec::from_iter(others).join(", "));
+        }
         let mut silent_surfaces = silences.iter().filter_map(|silence| silence.surface);
         if let Some(other) = silent_surfaces.find(|surface| Some(*surface) != named.surface) {
             text += &format!(". The surface {other:?} has lost its requests meanwhile");
@@ -156,20 +170,21 @@ fn worst_loss<'a, 'b>(losses: &'a [Collapse<'b>]) -> Option<&'a Collapse<'b>> {
 impl Collapse<'_> {
     fn describe(&self) -> String {
         let Self { surface, step, figures, cause, .. } = self;
-        let what = if *step == Step::Billed { "billing" } else { "promotion" };
+        let what = if *step >= Step::Played { "billing" } else { "promotion" };
         let place = surface.map(|surface| format!(" on the surface {surface:?}")).unwrap_or_default();
         format!("{what} stops at the step \"{}\"{place}: {figures}. {cause}", name(*step))
     }
 }
 
-/// What a step counts, as the status's table calls it.
-pub fn name(step: Step) -> &'static str {
+/// What a step counts.
+fn name(step: Step) -> &'static str {
     match step {
         Step::Requests => "requests",
         Step::Valid => "valid requests",
         Step::Candidates => "candidates with a campaign",
         Step::Placements => "placements",
         Step::Reports => "reports",
+        Step::Played => "full plays",
         Step::Billed => "billed plays",
     }
 }

@@ -2,11 +2,18 @@
 
 use std::{borrow::Cow, cmp::Ordering, collections::VecDeque, mem::discriminant};
 
+/// Any other cause says more than [`Cause::NoWinner`], and weighs this many times as much.
+const TELLING_WEIGHT: usize = 4;
+
 /// The cause for one call. Causes of one variant count as the same, unless they are texts.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Cause {
     /// A clause that begins in lower case and has no full stop.
     Text(Cow<'static, str>),
+    /// The same, for campaigns that want no placement now.
+    Resting(&'static str),
+    /// Nothing stood in the way of a request's candidates, but none has won. Most requests of a healthy service end so.
+    NoWinner,
     /// Most relevances of a request are invalid, such as this one.
     Relevance(f64),
     /// No candidate of a request has a campaign. This is the id of the first one.
@@ -31,9 +38,15 @@ impl Cause {
         }
     }
 
-    fn text(&self) -> String {
+    pub(super) fn text(&self) -> String {
         match self {
             Self::Text(text) => text.to_string(),
+            Self::Resting(text) => (*text).to_owned(),
+            Self::NoWinner => {
+                "no boost moves a candidate into the slate. Check the scale of the relevances, the slate's \
+                               length and its pinned tracks"
+                    .to_owned()
+            }
             Self::Relevance(relevance) => format!(
                 "most relevances are invalid, such as {relevance:.2}. They must be from 0 to 1,000,000, and must not be negative"
             ),
@@ -50,13 +63,16 @@ impl Cause {
     }
 }
 
-/// The commonest of some causes in words, with the median of its values. It is empty if there is none.
-pub(super) fn commonest(causes: &VecDeque<Cause>) -> String {
-    let count = |cause: &&Cause| causes.iter().filter(|other| other.is_like(cause)).count();
-    let Some(commonest) = causes.iter().max_by_key(count) else { return String::new() };
+/// The commonest of some causes, with the median of its values.
+pub(super) fn commonest(causes: &VecDeque<Cause>) -> Option<&Cause> {
+    let weight = |cause: &&Cause| {
+        let count = causes.iter().filter(|other| other.is_like(cause)).count();
+        if **cause == Cause::NoWinner { count } else { count * TELLING_WEIGHT }
+    };
+    let commonest = causes.iter().max_by_key(weight)?;
     let mut alike: Vec<&Cause> = causes.iter().filter(|other| other.is_like(commonest)).collect();
     alike.sort_unstable_by(|one, other| one.compare_values(other));
-    alike[alike.len() / 2].text()
+    Some(alike[alike.len() / 2])
 }
 
 #[cfg(test)]
@@ -66,9 +82,10 @@ mod tests {
     #[test]
     fn texts_count_one_by_one_and_values_together() {
         let text = |text: &'static str| Text(text.into());
-        assert_eq!(commonest(&[text("a"), text("b"), text("a"), Relevance(-1.0)].into()), "a");
+        assert_eq!(commonest(&[text("a"), text("b"), text("a"), Relevance(-1.0)].into()), Some(&text("a")));
+        assert_eq!(commonest(&[NoWinner, NoWinner, text("a"), NoWinner].into()), Some(&text("a")));
         let mixed = [ShortPlay(240), text("a"), ShortPlay(3), text("a"), ShortPlay(187), text("b")];
-        assert!(commonest(&mixed.into()).contains(" 187 ms"));
-        assert_eq!(commonest(&VecDeque::new()), "");
+        assert_eq!(commonest(&mixed.into()), Some(&ShortPlay(187)));
+        assert_eq!(commonest(&VecDeque::new()), None);
     }
 }

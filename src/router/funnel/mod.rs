@@ -151,11 +151,13 @@ impl Recent {
             }
             sum.0.to_vec()
         };
+        let causes = self.causes.each_ref().map(cause::commonest);
         SurfaceFunnel {
             surface: name.to_owned(),
             counts: sum_of_last(WINDOW_MS),
             latest_counts: sum_of_last(LATEST_MS),
-            causes: self.causes.iter().map(cause::commonest).collect(),
+            causes: causes.iter().map(|cause| cause.map(Cause::text).unwrap_or_default()).collect(),
+            campaigns_rest: matches!(causes[Step::Placements as usize], Some(Cause::Resting(_))),
         }
     }
 }
@@ -183,8 +185,8 @@ mod tests {
             funnels.count_loss(Surface::Numbered(1), reported, Step::Billed, || Cause::ShortPlay(length_ms));
         }
         let [radio] = &funnels.sample(&names)[..] else { panic!("there is not exactly one surface") };
-        assert_eq!((&*radio.surface, &*radio.counts), ("radio", &[1, 0, 0, 0, 3, 0][..]));
-        assert_eq!(radio.latest_counts, [0, 0, 0, 0, 3, 0]);
+        assert_eq!((&*radio.surface, &*radio.counts), ("radio", &[1, 0, 0, 0, 3, 0, 0][..]));
+        assert_eq!(radio.latest_counts, [0, 0, 0, 0, 3, 0, 0]);
         assert!(radio.causes[Step::Billed as usize].contains("187 ms"), "{radio:?}");
         assert!(!funnels.has_whole_window());
 

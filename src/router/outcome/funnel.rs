@@ -1,7 +1,8 @@
-//! Counts reported plays in the funnel.
+//! Counts reports in the funnel.
 
 use andante_api::v1::{OutcomeEvent, OutcomeKind, OutcomeResult, OutcomeStatus};
 use andante_base::funnel::{Counts, Step};
+use andante_campaign::limits::MIN_STREAM_DEFAULT_MS;
 
 use crate::{
     funnel::{Cause, Surface},
@@ -9,48 +10,43 @@ use crate::{
 };
 
 impl Router {
-    /// Counts an event on the surface with this number, if it reports a play that could have billed.
-    pub(super) fn count_play_in_funnel(&self, surface: u16, event: &OutcomeEvent, result: &OutcomeResult) {
+    /// Counts an event on the surface with this number, if it says what has become of a placement.
+    pub(super) fn count_report_in_funnel(&self, surface: u16, event: &OutcomeEvent, result: &OutcomeResult) {
+        use OutcomeStatus::*;
         let surface = Surface::Numbered(surface);
-        let reported = Counts::of([(Step::Reports, 1)]);
-        let is_play = matches!(event.kind(), OutcomeKind::Stream | OutcomeKind::Skip);
-        match result.status() {
-            OutcomeStatus::Billed => self.funnels.count(surface, Counts::of([(Step::Reports, 1), (Step::Billed, 1)])),
-            // The caller will repeat the event, or has done so.
-            OutcomeStatus::Unspecified
-            | OutcomeStatus::Unavailable
-            | OutcomeStatus::Unknown
-            | OutcomeStatus::Duplicate => {}
-            // The play was billable, but the budget is spent.
-            OutcomeStatus::RefusedClosed if result.late => {}
-            _ if event.kind() == OutcomeKind::NotUsed => {}
-            OutcomeStatus::Released | OutcomeStatus::Recorded if !is_play => {}
-            OutcomeStatus::Released | OutcomeStatus::Recorded => {
-                self.funnels.count_loss(surface, reported, Step::Billed, || why_not_billed(event));
+        let unplayed = |cause: &'static str| {
+            self.funnels
+                .count_loss(surface, Counts::of([(Step::Reports, 1)]), Step::Played, || Cause::Text(cause.into()));
+        };
+        let mut played = Counts::of([(Step::Reports, 1), (Step::Played, 1)]);
+        match (result.status(), event.kind()) {
+            (Billed, _) => {
+                played[Step::Billed] = 1;
+                self.funnels.count(surface, played);
             }
-            OutcomeStatus::RefusedClosed
-            | OutcomeStatus::ClosedUnknown
-            | OutcomeStatus::InvalidToken
-            | OutcomeStatus::UnknownCampaign
-            | OutcomeStatus::InvalidEvent => {
+            // The caller will repeat the event, or has done so.
+            (Unspecified | Unavailable | Unknown | Duplicate, _) => {}
+            // The play was billable, but the budget is spent.
+            (RefusedClosed, _) if result.late => {}
+            (_, OutcomeKind::NotUsed) => unplayed("placements are reported as unused"),
+            (Released | Recorded, OutcomeKind::Skip) => unplayed("plays are reported as skips"),
+            (Released | Recorded, OutcomeKind::Stream) => {
+                self.funnels.count_loss(surface, played, Step::Billed, || why_not_billed(event.stream_ms));
+            }
+            (Released | Recorded, _) => {}
+            (RefusedClosed | ClosedUnknown | InvalidToken | UnknownCampaign | InvalidEvent, _) => {
                 let cause = || Cause::Text(format!("reports are refused: {}", result.detail).into());
-                self.funnels.count_loss(surface, reported, Step::Billed, cause);
+                self.funnels.count_loss(surface, played, Step::Billed, cause);
             }
         }
     }
 }
 
-/// Why the book has taken a play without billing it.
-fn why_not_billed(event: &OutcomeEvent) -> Cause {
-    if event.kind() == OutcomeKind::Skip && !event.last {
-        Cause::Text("plays are reported as skips".into())
-    } else if event.stream_ms < andante_campaign::limits::MIN_STREAM_DEFAULT_MS {
-        Cause::ShortPlay(event.stream_ms)
-    } else {
-        Cause::Text(
-            "long plays do not bill. Their placements were released earlier, or their campaigns want longer plays or \
-             impressions"
-                .into(),
-        )
+/// Why the book has taken a stream of this length without billing it.
+fn why_not_billed(stream_ms: u64) -> Cause {
+    if stream_ms < MIN_STREAM_DEFAULT_MS {
+        return Cause::ShortPlay(stream_ms);
     }
+    let cause = "long plays do not bill. Their placements were released earlier, or their campaigns want longer plays or impressions";
+    Cause::Text(cause.into())
 }

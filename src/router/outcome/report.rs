@@ -117,9 +117,9 @@ impl Router {
         for ((result, event), surface) in results.iter_mut().zip(&request.events).zip(surfaces) {
             if let Some(surface) = surface {
                 self.count_outcome(surface, event, result);
-                self.count_play_in_funnel(surface, event, result);
+                self.count_report_in_funnel(surface, event, result);
             } else if matches!(result.status(), OutcomeStatus::InvalidToken | OutcomeStatus::InvalidEvent) {
-                self.count_play_in_funnel(0, event, result);
+                self.count_report_in_funnel(0, event, result);
             }
             if result.status() != OutcomeStatus::InvalidToken {
                 result.placement_id = placement_id::of_token(&event.token).unwrap_or_default();

@@ -33,7 +33,7 @@ impl Router {
             return self.funnels.count_loss(surface, counts, Step::Candidates, cause);
         }
         if placing.placements.is_empty() || placing.claim.options.hold_out {
-            let cause = || Cause::Text(why_not_placed(scoring, placing).into());
+            let cause = || why_not_placed(scoring, placing);
             return self.funnels.count_loss(surface, counts, Step::Placements, cause);
         }
         counts[Step::Placements] = placing.placements.len() as u64;
@@ -42,15 +42,16 @@ impl Router {
 }
 
 /// Why none of a request's candidates with a campaign has become a placement.
-fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) -> &'static str {
+fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) -> Cause {
+    use DecisionReason::{BudgetExhausted, DailyCap, NotActive, OutsideFlight};
     if scoring.query.intent == Intent::Preview {
-        return "the requests are previews, which get no placements";
+        return Cause::Text("the requests are previews, which get no placements".into());
     }
     if placing.claim.options.hold_out {
-        return "the listener is held out";
+        return Cause::Text("the listener is held out".into());
     }
     if !placing.offers.is_empty() {
-        return "the ranker gets offers, but does not claim them, or its claims are refused";
+        return Cause::Text("the ranker gets offers, but does not claim them, or its claims are refused".into());
     }
     let obstacle = |position: usize| {
         let cell = &scoring.entries(position).first()?.cell;
@@ -61,8 +62,11 @@ fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) ->
         (0..scoring.lists.len()).filter_map(obstacle).take(CANDIDATES_EXAMINED).collect();
     let count = |obstacle: &&Option<DecisionReason>| obstacles.iter().filter(|other| other == obstacle).count();
     match obstacles.iter().max_by_key(count) {
-        Some(Some(reason)) => detail(*reason),
-        _ if !placing.refused.is_empty() => "the winners get no tokens",
-        _ => "no boost is enough to move a candidate into the slate. Check the scale of the relevances",
+        Some(Some(reason @ (NotActive | OutsideFlight | BudgetExhausted | DailyCap))) => {
+            Cause::Resting(detail(*reason))
+        }
+        Some(Some(reason)) => Cause::Text(detail(*reason).into()),
+        _ if !placing.refused.is_empty() => Cause::Text("the winners get no tokens".into()),
+        _ => Cause::NoWinner,
     }
 }

@@ -642,6 +642,9 @@ pub struct SurfaceFunnel {
     /// The commonest reason for which traffic has failed to reach the step, or an empty text.
     #[prost(string, repeated, tag = "4")]
     pub causes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the commonest reason against placements is that the campaigns want none, as when they are paused.
+    #[prost(bool, tag = "5")]
+    pub campaigns_rest: bool,
 }
 /// What the running campaigns should deliver in one window of the funnel.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -655,6 +658,9 @@ pub struct DuePlays {
     /// The plays that they get if they go on as they have delivered so far.
     #[prost(double, tag = "3")]
     pub usual: f64,
+    /// The part of `usual` that belongs to campaigns which have stopped placing.
+    #[prost(double, tag = "4")]
+    pub starved: f64,
 }
 /// The time in which a certificate is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1149,9 +1155,12 @@ pub struct StepHistory {
     pub since_ms: u64,
     #[prost(uint64, tag = "5")]
     pub until_ms: u64,
-    /// The commonest cause in the last of them.
+    /// The commonest cause in the last of them, if the step follows the reports.
     #[prost(string, tag = "6")]
     pub cause: ::prost::alloc::string::String,
+    /// The length of the longest shortfall that has ended, which fades with time.
+    #[prost(double, tag = "7")]
+    pub longest_gap_ms: f64,
 }
 /// What has reached a step in some time, against what should have.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -1167,6 +1176,9 @@ pub struct StepEvidence {
     /// The plays that the campaigns should have got meanwhile. It is 0 if they lack nothing.
     #[prost(double, tag = "4")]
     pub due: f64,
+    /// The part of `due` that was missing while the whole service placed far too little.
+    #[prost(double, tag = "5")]
+    pub due_everywhere: f64,
 }
 /// The keys that are valid now.
 #[derive(Clone, PartialEq, ::prost::Message)]

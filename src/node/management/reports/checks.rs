@@ -107,7 +107,11 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
     } else if now_ms < spec.end_ms {
         (format!("The flight ends in {}.", length(spec.end_ms - now_ms)), "")
     } else {
-        (format!("The flight ended {} ago.", length(now_ms - spec.end_ms)), advice::FINISHED)
+        let has_rest = ledger.budget_micros() - ledger.settled_micros() >= spec.price_micros;
+        (
+            format!("The flight ended {} ago.", length(now_ms - spec.end_ms)),
+            if has_rest { advice::FINISHED } else { advice::ENDED },
+        )
     };
     let (left, kept) = plays_left(facts, ledger.budget_micros() - ledger.settled_micros(), None);
     vec![

@@ -9,20 +9,29 @@ use std::sync::LazyLock;
 use andante_base::{
     funnel::{Counts, LATEST_MS, Step, WINDOW_MS},
     records::{FunnelHistory, StepEvidence, StepHistory, SurfaceHistory},
+    words,
 };
 
 use super::{Collapse, Observed, Traffic, Weight, has_collapsed, is_low, name, requests};
 
 /// Each step that has a usual share, with the step before it and the share that is assumed for a new surface. A new surface
 /// is low only while it has no result at all.
-const COMPARED: [(Step, Step, f64); 4] = [
+const COMPARED: [(Step, Step, f64); 5] = [
     (Step::Valid, Step::Requests, 1.0),
     (Step::Candidates, Step::Valid, 0.1),
     (Step::Placements, Step::Candidates, 0.1),
-    (Step::Billed, Step::Reports, 0.2),
+    (Step::Played, Step::Reports, 0.2),
+    (Step::Billed, Step::Played, 0.2),
 ];
 /// The campaigns must have lost this many plays. A smaller loss may only show that some campaigns have ended.
 const DUE_PLAYS_MIN: f64 = 6.0;
+/// On one surface among others that place, the campaigns that have stopped placing must explain this share of the loss.
+const STARVED_SHARE_MIN: f64 = 0.1;
+/// Unused placements come in bursts, or at once while the plays wait for a daily log. A lack of full plays must therefore last
+/// twice as long as the longest earlier one. On a new surface, it must last until any first log has come.
+const FIRST_LOG_MS: f64 = 60.0 * 3_600_000.0;
+/// The longest earlier lack keeps this share at each window, which halves it in five days.
+const GAP_KEEP: f64 = 0.999;
 /// The usual counts keep this share at each window with traffic, so they follow the last few hours.
 const KEEP: f64 = 0.95;
 /// A shortfall is forgotten after this time without traffic, which is longer than the time between two daily logs.
@@ -39,6 +48,8 @@ struct Judged<'a> {
     assumed_share: f64,
     /// It is `None` for a new surface.
     usual_share: Option<f64>,
+    /// The placements that one count of this step usually leads to.
+    placements_for_each: f64,
     traffic: &'a Traffic,
     observed: &'a Observed,
     history: &'a FunnelHistory,
@@ -46,15 +57,20 @@ struct Judged<'a> {
 
 impl<'a> Judged<'a> {
     fn new(
-        (step, before, assumed_share): (Step, Step, f64),
-        past: Option<&StepHistory>,
+        position: usize,
+        past: &[StepHistory],
         traffic: &'a Traffic,
         observed: &'a Observed,
         history: &'a FunnelHistory,
     ) -> Self {
-        let known = past.filter(|past| past.usual_output >= 1.0 && past.usual_input > 0.0);
-        let usual_share = known.map(|past| past.usual_output / past.usual_input);
-        Self { step, before, assumed_share, usual_share, traffic, observed, history }
+        let (step, before, assumed_share) = COMPARED[position];
+        let usual_share = |position: usize| {
+            let known = past.get(position).filter(|past| past.usual_output >= 1.0 && past.usual_input > 0.0);
+            known.map(|past| past.usual_output / past.usual_input)
+        };
+        let placements_for_each = if step == Step::Candidates { usual_share(position + 1).unwrap_or(1.0) } else { 1.0 };
+        let usual_share = usual_share(position);
+        Self { step, before, assumed_share, usual_share, placements_for_each, traffic, observed, history }
     }
 
     fn of_window(&self) -> StepEvidence {
@@ -75,43 +91,70 @@ impl<'a> Judged<'a> {
             None if output == 0.0 => self.assumed_share * input,
             None => output,
         };
-        let due = match self.step {
-            Step::Valid if self.observed.due.campaigns == 0 => 0.0,
-            Step::Candidates | Step::Placements => self.lacking_plays(service, span_ms),
-            _ => expected,
+        let (due, due_everywhere) = match self.step {
+            Step::Valid if self.observed.due.campaigns == 0 => (0.0, 0.0),
+            Step::Placements if self.traffic.campaigns_rest => (0.0, 0.0),
+            Step::Candidates | Step::Placements => self.lacking_plays(expected - output, service, span_ms),
+            _ => (expected, expected),
         };
-        StepEvidence { input, output, expected, due }
+        StepEvidence { input, output, expected, due, due_everywhere }
     }
 
-    /// The plays that the campaigns should have got in a span, if the service has placed far fewer.
+    /// The plays that the campaigns have missed in a span in which this step `lacks` some counts. The second number is the
+    /// same if the whole service has placed far too little, and otherwise 0.
     ///
     /// The shares of candidates and placements also fall when a large campaign ends or reaches its daily cap. The campaigns
     /// that remain then still get what they are used to.
-    fn lacking_plays(&self, service: &Counts, span_ms: u64) -> f64 {
+    fn lacking_plays(&self, lacks: f64, service: &Counts, span_ms: u64) -> (f64, f64) {
         let Observed { due, now_ms, .. } = self.observed;
         let windows = span_ms as f64 / WINDOW_MS as f64;
         let usual_requests = self.history.service.as_ref().and_then(|past| requests::mean_of_last_day(past, *now_ms));
         // A night may be quieter than the campaigns expect.
         let served = usual_requests.map_or(windows, |usual| windows.min(service[Step::Requests] as f64 / usual));
         let plays = served * if self.usual_share.is_some() { due.usual } else { due.planned };
-        if is_low(service[Step::Placements] as f64, plays) { plays } else { 0.0 }
+        if is_low(service[Step::Placements] as f64, plays) {
+            return (plays, plays);
+        }
+        let starved = served * due.starved;
+        let explains_loss =
+            self.usual_share.is_some() && starved >= STARVED_SHARE_MIN * lacks * self.placements_for_each;
+        (if explains_loss { starved } else { 0.0 }, 0.0)
     }
 
     fn cause(&self) -> &'a str {
         &self.traffic.causes[self.step as usize].1
     }
 
-    /// The evidence and the cause of a collapse.
-    fn collapse(&self, past: Option<&'a StepHistory>) -> Option<(StepEvidence, &'a str)> {
+    /// The evidence of a collapse, with the span that it covers in words.
+    fn collapse(&self, past: Option<&StepHistory>) -> Option<(StepEvidence, String)> {
+        let now_ms = self.observed.now_ms;
         let window = self.of_window();
-        if let Some(evidence) = [window, self.of_latest()].into_iter().find(shows_collapse) {
-            return Some((evidence, self.cause()));
+        let latest = self.of_latest();
+        // A surface that existed only by mistake gets no good traffic that could clear it.
+        let has_vanished = self.usual_share.is_none()
+            && latest.input == 0.0
+            && self.observed.service.latest[self.step] > self.traffic.latest[self.step];
+        if self.step != Step::Played && !has_vanished {
+            if shows_collapse(&window) {
+                return Some((window, "in the last ten minutes".to_owned()));
+            }
+            if shows_collapse(&latest) {
+                return Some((latest, "in the last minute".to_owned()));
+            }
         }
-        let past = past.filter(|past| self.observed.now_ms < past.until_ms.saturating_add(KEPT_MS))?;
+        let past = past.filter(|past| now_ms < past.until_ms.saturating_add(KEPT_MS))?;
         let shortfall = past.shortfall.filter(shows_collapse)?;
-        let awaits_next_log = self.step == Step::Billed && window.input == 0.0;
-        (is_short(&window) || awaits_next_log).then_some((shortfall, &past.cause))
+        let usual_gap_ms = if self.usual_share.is_some() { 2.0 * past.longest_gap_ms } else { FIRST_LOG_MS };
+        let is_usual_gap = self.step == Step::Played && length_ms(past) <= usual_gap_ms.max(WINDOW_MS as f64);
+        let awaits_next_log = self.step >= Step::Played && window.input == 0.0;
+        let since = format!("since {}", words::moment(past.since_ms.saturating_sub(WINDOW_MS)));
+        (!is_usual_gap && (is_short(&window) || awaits_next_log)).then_some((shortfall, since))
     }
+}
+
+/// The time between the ends of a shortfall's first and last window.
+fn length_ms(past: &StepHistory) -> f64 {
+    past.until_ms.saturating_sub(past.since_ms) as f64
 }
 
 fn is_short(evidence: &StepEvidence) -> bool {
@@ -130,23 +173,26 @@ pub(super) fn collapses<'a>(observed: &'a Observed, history: &'a FunnelHistory) 
     let funnels = surfaces.map(|(name, traffic)| (Some(name.as_str()), traffic, history.surfaces.get(name)));
     let mut collapses = Vec::new();
     for (surface, traffic, past) in funnels.chain([(None, &observed.service, history.service.as_ref())]) {
-        for (at, compared) in COMPARED.into_iter().enumerate() {
-            let past = past.and_then(|past| past.steps.get(at));
-            let judged = Judged::new(compared, past, traffic, observed, history);
-            let Some((evidence, cause)) = judged.collapse(past) else { continue };
+        let steps = past.map_or(&[][..], |past| &past.steps);
+        for position in 0..COMPARED.len() {
+            let past = steps.get(position);
+            let judged = Judged::new(position, steps, traffic, observed, history);
+            let Some((evidence, span)) = judged.collapse(past) else { continue };
             let step = judged.step;
-            // A new surface may be a trial, and a new campaign may have the wrong tracks.
+            // A new surface may be a trial, a new campaign may have the wrong tracks, and listeners may really skip.
             let is_whole_service = surface.is_none() && matches!(step, Step::Valid | Step::Billed);
-            let weight =
-                if judged.usual_share.is_some() || is_whole_service { Weight::Certain } else { Weight::Doubtful };
-            let mut figures =
-                format!("there were {:.0} for {:.0} {}", evidence.output, evidence.input, name(judged.before));
+            let is_certain = (judged.usual_share.is_some() || is_whole_service)
+                && evidence.due_everywhere >= DUE_PLAYS_MIN
+                && step != Step::Played;
+            let weight = if is_certain { Weight::Certain } else { Weight::Doubtful };
+            let StepEvidence { input, output, expected, .. } = evidence;
+            let mut figures = format!("there were {output:.0} for {input:.0} {} {span}", name(judged.before));
             if judged.usual_share.is_some() && step != Step::Valid {
-                figures += &format!(", but about {:.0} are usual", evidence.expected);
+                figures += &format!(", but about {expected:.0} are usual");
             }
-            let cause = match cause {
-                "" => "No cause was recorded".to_owned(),
-                cause => format!("The commonest cause is that {cause}"),
+            let cause = match (judged.cause(), past.map_or("", |past| &past.cause)) {
+                ("", "") => "No cause was recorded".to_owned(),
+                ("", cause) | (cause, _) => format!("The commonest cause is that {cause}"),
             };
             collapses.push(Collapse { surface, step, weight, figures, cause });
         }
@@ -159,11 +205,13 @@ pub(super) fn collapses<'a>(observed: &'a Observed, history: &'a FunnelHistory) 
 pub(super) fn record(past: &mut SurfaceHistory, traffic: &Traffic, observed: &Observed, history: &FunnelHistory) {
     let now_ms = observed.now_ms;
     past.steps.resize(COMPARED.len(), StepHistory::default());
-    for (past, compared) in past.steps.iter_mut().zip(COMPARED) {
+    for position in 0..COMPARED.len() {
+        let judged = Judged::new(position, &past.steps, traffic, observed, history);
+        let past = &mut past.steps[position];
+        past.longest_gap_ms *= GAP_KEEP;
         if now_ms >= past.until_ms.saturating_add(KEPT_MS) {
             end_shortfall(past);
         }
-        let judged = Judged::new(compared, Some(past), traffic, observed, history);
         let window = judged.of_window();
         if window.input == 0.0 {
             continue;
@@ -173,7 +221,8 @@ pub(super) fn record(past: &mut SurfaceHistory, traffic: &Traffic, observed: &Ob
             && window.output > 0.0
             && judged.step != Step::Valid;
         if is_short(&window) && !is_accepted {
-            add_to_shortfall(past, window, judged.cause(), now_ms);
+            // Only reports pause for so long that the nodes forget their cause.
+            add_to_shortfall(past, window, if judged.step >= Step::Played { judged.cause() } else { "" }, now_ms);
             continue;
         }
         let by_chance = end_shortfall(past).filter(|shortfall| !shows_collapse(shortfall)).unwrap_or_default();
@@ -193,12 +242,14 @@ fn add_to_shortfall(past: &mut StepHistory, window: StepEvidence, cause: &str, n
     shortfall.output += window.output;
     shortfall.expected += window.expected;
     shortfall.due += window.due;
+    shortfall.due_everywhere += window.due_everywhere;
     past.until_ms = now_ms;
     cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].clone_into(&mut past.cause);
 }
 
 fn end_shortfall(past: &mut StepHistory) -> Option<StepEvidence> {
     let StepHistory { usual_input, usual_output, shortfall, .. } = *past;
-    *past = StepHistory { usual_input, usual_output, ..StepHistory::default() };
+    let longest_gap_ms = past.longest_gap_ms.max(length_ms(past));
+    *past = StepHistory { usual_input, usual_output, longest_gap_ms, ..StepHistory::default() };
     shortfall
 }

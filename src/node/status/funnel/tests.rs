@@ -11,34 +11,49 @@ const DAY: u64 = 24 * HOUR;
 /// A Monday at midnight, UTC.
 const START_MS: u64 = 1_799_020_800_000;
 
+/// The counts of the status's table. All reports in it are full plays.
+type Row = [u64; 6];
+
 /// The counts of a healthy minute with one request a second.
-const STEADY: [u64; STEPS] = [60, 60, 300, 60, 60, 40];
+const STEADY: Row = [60, 60, 300, 60, 60, 40];
 /// The plays that are due in a window of such minutes.
 const STEADY_PLAYS: f64 = 400.0;
 
 /// What happens in one minute: the counts of each surface, and the plays that the campaigns want in a window.
-type Minute = (Vec<(&'static str, [u64; STEPS])>, f64);
+type Minute = (Vec<(&'static str, Row)>, f64);
 
 #[derive(Default, Clone)]
 struct Service {
     minute: u64,
     window: Vec<Minute>,
     history: FunnelHistory,
+    /// The further reports of unused placements in each minute, and the plays of campaigns that have stopped placing.
+    unused: u64,
+    starved: f64,
 }
 
 impl Service {
     fn observed(&self) -> Observed {
         let mut funnels = Vec::new();
         for (age, (surfaces, _)) in self.window.iter().rev().enumerate() {
-            for (surface, counts) in surfaces {
+            for (surface, [requests, valid, candidates, placements, played, billed]) in surfaces {
+                let counts = [*requests, *valid, *candidates, *placements, played + self.unused, *played, *billed];
                 let latest = counts.map(|count| if age == 0 { count * 2 / 3 } else { 0 });
                 let causes = (0..STEPS).map(|step| format!("cause {step} on {surface}")).collect();
                 let surface = (*surface).to_owned();
-                funnels.push(SurfaceFunnel { surface, counts: counts.into(), latest_counts: latest.into(), causes });
+                let latest_counts = latest.into();
+                funnels.push(SurfaceFunnel {
+                    surface,
+                    counts: counts.into(),
+                    latest_counts,
+                    causes,
+                    campaigns_rest: false,
+                });
             }
         }
         let plays = self.window.last().map_or(0.0, |(_, plays)| *plays);
-        let due = Some(DuePlays { campaigns: (plays > 0.0).into(), planned: plays, usual: plays });
+        let due =
+            Some(DuePlays { campaigns: (plays > 0.0).into(), planned: plays, usual: plays, starved: self.starved });
         let condition = Condition { funnels, due, has_whole_window: self.minute >= 10, ..Condition::default() };
         Observed::new([&condition], START_MS + self.minute * MINUTE_MS)
     }
@@ -67,7 +82,7 @@ impl Service {
     }
 }
 
-fn radio(counts: [u64; STEPS]) -> Minute {
+fn radio(counts: Row) -> Minute {
     (vec![("radio", counts)], STEADY_PLAYS)
 }
 
@@ -122,7 +137,7 @@ fn the_first_daily_log_with_wrong_lengths_is_named_until_a_right_one_comes() {
     for healthy_days in [0, 3] {
         let mut service = Service::after(healthy_days * DAY + 3 * HOUR, with_logs(50_000));
         let is_named = |finding: &Option<Remark>| {
-            finding.as_ref().is_some_and(|it| it.kind == "funnel_stopped" && it.text.contains("cause 5 on radio"))
+            finding.as_ref().is_some_and(|it| it.kind == "funnel_stopped" && it.text.contains("cause 6 on radio"))
         };
         assert!(service.play(DAY, with_logs(0)).iter().all(is_named), "after {healthy_days} days");
         assert_eq!(service.play(DAY, with_logs(50_000)).into_iter().flatten().next(), None);
@@ -132,7 +147,7 @@ fn the_first_daily_log_with_wrong_lengths_is_named_until_a_right_one_comes() {
 #[test]
 fn a_quiet_surface_is_named_once_its_windows_add_up() {
     let quiet =
-        |billed| move |minute: u64| radio(if minute.is_multiple_of(10) { [1, 1, 5, 1, 1, billed] } else { [0; STEPS] });
+        |billed| move |minute: u64| radio(if minute.is_multiple_of(10) { [1, 1, 5, 1, 1, billed] } else { [0; 6] });
     let findings = Service::after(DAY, quiet(1)).play(DAY, quiet(0));
     let first = findings.iter().position(Option::is_some).expect("is named") as u64;
     assert!((4 * HOUR..5 * HOUR).contains(&first), "{first}");
@@ -146,6 +161,37 @@ fn a_nightly_batch_that_fails_to_run_is_named_that_night() {
     assert_eq!(service.play(4 * DAY, nightly).into_iter().flatten().next(), None);
     let findings = service.play(6 * HOUR, silence);
     assert!(findings.last().and_then(Option::as_ref).is_some_and(|it| it.text.contains("in the last day")));
+}
+
+#[test]
+fn a_surface_that_stops_beside_a_healthy_one_is_named_only_if_campaigns_starve() {
+    let both = |mixes: Row| move |_| (vec![("radio", STEADY), ("mixes", mixes)], 2.0 * STEADY_PLAYS);
+    let healthy = Service::after(DAY, both(STEADY));
+    for stopped in [[60, 60, 300, 0, 0, 0], [60, 60, 0, 0, 0, 0]] {
+        assert_eq!(
+            healthy.clone().play(HOUR, both(stopped)).into_iter().flatten().next(),
+            None,
+            "its campaigns have ended"
+        );
+        let findings = Service { starved: STEADY_PLAYS, ..healthy.clone() }.play(HOUR, both(stopped));
+        let is_named = |it: &Remark| it.kind == "funnel_doubtful" && it.text.contains("on the surface \"mixes\"");
+        assert!(findings[10..].iter().all(|finding| finding.as_ref().is_some_and(is_named)), "{stopped:?}");
+    }
+}
+
+#[test]
+fn placements_that_all_stay_unused_are_named_unless_their_plays_come_in_a_daily_log() {
+    let mut punctual = Service { unused: 60, ..Service::after(HOUR, |_| radio(STEADY)) };
+    let findings = punctual.play(HOUR, |_| radio([60, 60, 300, 60, 0, 0]));
+    let is_named = |it: &Remark| it.kind == "funnel_doubtful" && it.text.contains("cause 5 on radio");
+    assert!(findings[30..].iter().all(|finding| finding.as_ref().is_some_and(is_named)), "{findings:?}");
+
+    let with_logs = |minute: u64| {
+        let played = if minute % DAY == DAY - HOUR { 40_000 } else { 0 };
+        radio([60, 60, 300, 60, played, played])
+    };
+    let mut with_log = Service { unused: 30, ..Service::default() };
+    assert_eq!(with_log.play(5 * DAY, with_logs).into_iter().flatten().next(), None);
 }
 
 #[test]
@@ -225,11 +271,11 @@ fn a_healthy_month_wakes_nobody() {
 fn the_history_of_a_large_service_fits_into_a_setting_and_ends_with_its_traffic() {
     let funnel = |number: u64, passing: u64| SurfaceFunnel {
         surface: format!("{number:064}"),
-        counts: vec![60_000_000, passing, passing, 1, 60_000_000, passing],
+        counts: vec![60_000_000, passing, passing, 1, 60_000_000, 9_000_000, passing],
         causes: vec!["é".repeat(500); STEPS],
         ..SurfaceFunnel::default()
     };
-    let due = Some(DuePlays { campaigns: 1, planned: 1e9, usual: 1e9 });
+    let due = Some(DuePlays { campaigns: 1, planned: 1e9, usual: 1e9, starved: 0.0 });
     let mut history = FunnelHistory::default();
     let mut add = |hour: u64, funnels: Vec<SurfaceFunnel>| {
         let observed =

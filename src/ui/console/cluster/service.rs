@@ -33,14 +33,14 @@ pub(super) fn health(status: &GetClusterStatusResponse) -> Badge {
 pub(crate) struct Notices {
     /// The health and the verdict of a cluster that is not healthy.
     trouble: Option<(Badge, String)>,
-    /// The tone and the text of each warning and each open operation.
+    /// The tone and the text of each warning, open operation and cordon.
     findings: Vec<(&'static str, String)>,
 }
 
 impl Notices {
     pub(crate) fn new(status: &GetClusterStatusResponse) -> Self {
         let finding = |note: &Remark| {
-            let is_operation = note.kind == Kind::OperationOpen.name();
+            let is_operation = [Kind::OperationOpen, Kind::NodeCordoned].map(Kind::name).contains(&&*note.kind);
             (is_operation || is_warning(note))
                 .then(|| (if is_operation { "info" } else { "warn" }, sentence(&note.text)))
         };

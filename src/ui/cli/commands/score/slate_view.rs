@@ -18,6 +18,7 @@ pub(super) struct Shown<'a> {
     listener_cost: f64,
     coverage: Coverage,
     used_history: bool,
+    invalid_candidates: u32,
     #[serde(skip)]
     is_own: bool,
 }
@@ -61,6 +62,7 @@ impl<'a> Shown<'a> {
             listener_cost: slate.listener_cost,
             coverage: slate.coverage.clone().unwrap_or_default(),
             used_history: slate.used_history,
+            invalid_candidates: slate.invalid_candidates,
             is_own: slate.kept_own_slate,
         }
     }
@@ -90,6 +92,10 @@ impl<'a> Shown<'a> {
             let displaced: Vec<&str> = self.displaced.iter().map(|track| track.track_id).collect();
             let percent = 100.0 * self.listener_cost;
             lines.push(format!("displaced {}, at a listener cost of {percent:.1} %", in_line(&displaced.join(", "))));
+        }
+        if self.invalid_candidates > 0 {
+            let candidates = look::counted(self.invalid_candidates.into(), "candidate");
+            lines.push(format!("{candidates} cannot be promoted, because the relevance is negative or not a number"));
         }
         lines.extend(view::coverage(Some(&self.coverage)));
         lines.join("\n")
