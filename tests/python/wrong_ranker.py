@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import grpc
 
-from andante import Client, OutcomeBatcher, TransientError, last_report, not_used
+from andante import Client, ListenerHistory, OutcomeBatcher, TransientError, last_report, not_used
 from andante.v1.outcome_pb2 import ReportRequest, ReportResponse
 from andante.v1.score_pb2 import ScoreRequest
 
@@ -17,7 +17,11 @@ ADDRESSES = os.environ["ANDANTE_ADDR"].split(",")
 
 def place(client, listener):
     if MISTAKE != "no_slate_length":
-        slate = client.build_slate(RELEVANCES, 2, listener_id=listener, surface="radio", market="SE", deadline_s=30)
+        market = "se" if MISTAKE == "refused_requests" and listener.endswith("1") else "SE"
+        history = ListenerHistory() if MISTAKE == "history_never_grows" else None
+        slate = client.build_slate(
+            RELEVANCES, 2, listener_id=listener, surface="radio", market=market, history=history, deadline_s=30
+        )
         return slate.placements.values()
     request = ScoreRequest(listener_id=listener, surface="radio", market="SE", slots=1)
     request.track_ids.extend(RELEVANCES)
@@ -39,14 +43,18 @@ def report_once(event):
 
 with Client(ADDRESSES[:1] if MISTAKE == "one_address" else ADDRESSES) as client, OutcomeBatcher(client) as outcomes:
     for number in range(20):
-        for placement in place(client, f"listener-{number}"):
-            event = last_report(placement, stream_ms=187_000)
+        for placement in place(client, f"listener-{number % 5}"):
+            event = last_report(placement, stream_ms=187 if MISTAKE == "nothing_billed" else 187_000)
             event.last = MISTAKE != "no_last_report"
             if MISTAKE == "not_used_before_play":
                 client.report([not_used(placement)], 30)
+            if MISTAKE == "plays_not_billed":
+                outcomes.send(last_report(placement, stream_ms=10_000)).result()
             if MISTAKE == "no_retry":
                 report_once(event)
             else:
                 outcomes.send(event)
+            if MISTAKE == "history_never_grows":
+                outcomes.flush()
     if MISTAKE == "no_flush":
         os._exit(0)

@@ -1,13 +1,18 @@
 //! A team follows `src/docs/testing.md`. The unit tests of the verdict have each single mistake.
 
-use std::{env, fs, path::Path, process::Command, time::Duration};
+use std::{
+    env, fs,
+    path::Path,
+    process::{Command, Stdio},
+    time::Duration,
+};
 
 use andante_client::{BatcherConfig, Client, ClientConfig, Deadlines, HoldOut, OutcomeBatcher, RankRequest, event};
-use andante_testkit::skip::or_skip;
+use andante_testkit::{cluster::until, skip::or_skip};
 use serde_json::Value;
 
 use crate::{
-    common::{ANDANTE, repository},
+    common::{ANDANTE, Killed, repository, succeed},
     java::Classes,
     plain_stub,
     python::install,
@@ -32,6 +37,7 @@ fn check(ranker: &Command, seed: u64) -> (Vec<String>, Value) {
     assert_eq!(output.status.code(), Some((!kinds.is_empty()).into()));
     let faults = ["node_crashes", "shard_moves"].map(|key| verdict[key].as_u64());
     assert!(faults.iter().all(|count| *count >= Some(4)), "{verdict}\n{errors}");
+    assert!(!kinds.is_empty() || verdict["met"]["node_crashes"].as_u64() >= Some(4), "{verdict}\n{errors}");
     (kinds, verdict)
 }
 
@@ -57,11 +63,53 @@ fn the_ranker_of_the_guide_passes() {
 }
 
 #[test]
+fn a_stopped_check_lets_the_command_and_its_children_end() {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let service = "trap 'touch service-ended; exit' TERM; touch started; while :; do sleep 1; done";
+    let script = format!("sh -c \"{service}\" & trap 'wait; touch script-ended; exit' TERM; wait");
+    let mut check = Command::new(ANDANTE);
+    check.args(["demo", "--json", "--track", "nl-01", "--", "sh", "-c", &script]).current_dir(&dir);
+    let mut check = Killed(check.stdout(Stdio::null()).spawn().expect("starts"));
+    until("the service", || dir.path().join("started").exists().then_some(()));
+    succeed(Command::new("kill").arg(check.0.id().to_string())).expect("signals");
+    assert_eq!(check.0.wait().expect("ends").code(), Some(1));
+    assert!(dir.path().join("service-ended").exists() && dir.path().join("script-ended").exists());
+}
+
+#[test]
+fn the_fixture_of_the_guide_works_in_parallel_tests() {
+    let Some(python) = or_skip("own_ranker", install()) else { return };
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let guide = fs::read_to_string(repository("src/docs/testing.md")).expect("the page exists");
+    let (_, fixture) = guide.rsplit_once("```python\n").expect("an example");
+    let (fixture, _) = fixture.split_once("```").expect("it ends");
+    fs::write(dir.path().join("pytest.py"), "from contextlib import contextmanager as fixture").expect("writes");
+    let tests = "
+from pathlib import Path
+with andante_address(Path('one')) as one, andante_address(Path('other')) as other:
+    assert one != other
+";
+    let programs = Path::new(ANDANTE).parent().expect("it is in a folder");
+    let mut run = Command::new(python);
+    succeed(run.args(["-c", &format!("{fixture}{tests}")]).env("PATH", programs).current_dir(&dir)).expect("passes");
+}
+
+#[test]
 #[ignore = "repeats the unit tests of the verdict with live rankers"]
 fn each_usual_mistake_is_named() {
     let Some(python) = or_skip("own_ranker", install()) else { return };
-    for mistake in ["no_retry", "no_flush", "one_address", "no_last_report", "not_used_before_play", "no_slate_length"]
-    {
+    for mistake in [
+        "no_retry",
+        "no_flush",
+        "one_address",
+        "no_last_report",
+        "not_used_before_play",
+        "no_slate_length",
+        "refused_requests",
+        "plays_not_billed",
+        "nothing_billed",
+        "history_never_grows",
+    ] {
         let (named, verdict) =
             check(Command::new(&python).arg(repository("tests/python/wrong_ranker.py")).arg(mistake), 1);
         assert_eq!(named, [mistake], "{verdict}");

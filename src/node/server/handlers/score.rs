@@ -136,10 +136,11 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
             let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
             return Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into());
         }
+        show_to_witness(api, &call.score);
         let reply = api.node.router().build_slate(call, permit, deadline).await;
         if let Some(witness) = &api.witness {
-            witness.asked(&call.score.fields);
-            witness.placed(&mut reply.tracks.iter().flat_map(|track| &track.placement).chain(&reply.held_out));
+            let mut placements = reply.tracks.iter().flat_map(|track| &track.placement).chain(&reply.held_out);
+            witness.placed(&call.score.fields.listener_id, &mut placements);
         }
         Ok(reply)
     })
@@ -155,10 +156,10 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
         if call.fields.offers {
             require_offers(api)?;
         }
+        show_to_witness(api, call);
         let reply = api.node.router().score_call(call, deadline).await;
         if let Some(witness) = &api.witness {
-            witness.asked(&call.fields);
-            witness.placed(&mut reply.placements.iter());
+            witness.placed(&call.fields.listener_id, &mut reply.placements.iter());
         }
         Ok(reply)
     })
@@ -169,27 +170,42 @@ async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response
     let claim = request.get_ref();
     api.answer(Method::Claim, request.metadata(), &claim.request_id, |deadline| async move {
         let _permit = api.node.workload().admit_counted(Pool::Claims, 1)?;
-        validate_scores::claim(claim).map_err(ApiError::Invalid)?;
+        validate_scores::claim(claim).map_err(|violations| {
+            if let Some((witness, first)) = api.witness.as_ref().zip(violations.first()) {
+                witness.refused(format!("`{}` {}", first.field, first.description));
+            }
+            ApiError::Invalid(violations)
+        })?;
         require_offers(api)?;
         let results = api.node.router().claim(claim, deadline).await;
         if let Some(witness) = &api.witness {
-            witness.placed(&mut results.iter().flat_map(|result| &result.placement));
+            witness.placed("", &mut results.iter().flat_map(|result| &result.placement));
         }
         Ok(v1::ClaimResponse { results })
     })
     .await
 }
 
+fn show_to_witness(api: &Api, call: &ScoreCall) {
+    if let Some(witness) = &api.witness {
+        witness.asked(&call.fields, call.history.as_ref().map(|history| history.times_ms.len()));
+    }
+}
+
 /// Counts an invalid request in the funnel, and returns its refusal.
 fn invalid(api: &Api, request: &v1::ScoreRequest, violations: Vec<FieldViolation>) -> ApiError {
     let v1::ScoreRequest { surface, market, dry_run, .. } = request;
     if let Some(FieldViolation { field, description, .. }) = violations.first().filter(|_| !dry_run) {
-        let cause = || {
+        let reason = || {
             let given = [("surface", surface), ("market", market)].into_iter().find(|(name, _)| name == field);
             let quoted = given.map(|(_, value)| String::from_iter(value.chars().take(QUOTED_CHARS_MAX)));
             let quoted = quoted.map(|value| format!(", but is {value:?}")).unwrap_or_default();
-            Cause::Text(format!("requests are refused, because `{field}` {description}{quoted}").into())
+            format!("`{field}` {description}{quoted}")
         };
+        if let Some(witness) = &api.witness {
+            witness.refused(reason());
+        }
+        let cause = || Cause::Text(format!("requests are refused, because {}", reason()).into());
         let surface =
             if is_surface(surface) { Surface::Named(surface, surface_hash(surface)) } else { Surface::UNKNOWN };
         api.node.router().funnels.count_loss(surface, Counts::of([(Step::Requests, 1)]), Step::Valid, cause);

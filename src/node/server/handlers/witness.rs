@@ -2,13 +2,17 @@
 
 use andante_api::v1::{OutcomeEvent, OutcomeResult, Placement, ScoreRequest};
 
-/// Sees the calls of one node just before they are answered.
+/// Sees the calls of one node before they are answered.
 pub trait Witness: Send + Sync {
-    /// A request for scores or a slate. It lacks its candidates.
-    fn asked(&self, request: &ScoreRequest);
+    /// A valid request for scores or a slate, before it is scored. It lacks its candidates. `history` is the number of the
+    /// promotions in its history, if it has one.
+    fn asked(&self, request: &ScoreRequest, history: Option<usize>);
 
-    /// The placements of one reply, including its hold-outs.
-    fn placed(&self, placements: &mut dyn Iterator<Item = &Placement>);
+    /// An invalid request for scores, a slate or claims, with the first reason for its refusal.
+    fn refused(&self, reason: String);
+
+    /// The placements of one reply, including its hold-outs. The listener's id is empty for a claim.
+    fn placed(&self, listener: &str, placements: &mut dyn Iterator<Item = &Placement>);
 
     /// Events with their results. The witness may replace a result by `UNKNOWN`, as a failover would.
     fn reported(&self, events: &[OutcomeEvent], results: &mut [OutcomeResult]);

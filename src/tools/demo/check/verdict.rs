@@ -12,8 +12,13 @@ const LATE_ONE_IN: usize = 100;
 /// A ranker that has run on for this long after an answer has had time to repeat the event.
 const TIME_TO_REPEAT: Duration = Duration::from_secs(1);
 
-/// This is no mistake, because a test may skip every track.
-const NOTHING_BILLED: &str = "No play billed. A play bills from 30 seconds on, which is a `stream_ms` of 30000.";
+/// A test may send a few invalid requests on purpose. Up to this share of all requests therefore gets only a warning.
+const REFUSED_ONE_IN: usize = 10;
+
+const ONE_LISTENER: &str = "All requests were for one listener. Send each listener's own id in production, because a \
+                            frequency cap would otherwise count all plays together.";
+const DOUBTFUL_HISTORY: &str = "No history grew, although listeners returned. Store each listener's history after a \
+                                slate, and send it with the next request.";
 
 /// The name of a mistake, what is counted, and what to say after that count.
 type Kind = (&'static str, &'static str, &'static str);
@@ -34,6 +39,27 @@ const NOT_USED_BEFORE_PLAY: Kind = (
     "not_used_before_play",
     "play",
     "came after NOT_USED, and did not bill. Release a track only when it can no longer be played.",
+);
+const PLAYS_NOT_BILLED: Kind = (
+    "plays_not_billed",
+    "full play",
+    "did not bill. A last report releases the token, so set `last` only when the play has ended, and report it as STREAM.",
+);
+const NOTHING_BILLED: Kind = (
+    "nothing_billed",
+    "placement",
+    "billed nothing. A play bills from 30 seconds on, which is a `stream_ms` of 30000, and the test needs such a play.",
+);
+const REFUSED_REQUESTS: Kind = ("refused_requests", "request", "got a refusal, and so no promotion.");
+const HISTORY_NEVER_GROWS: Kind = (
+    "history_never_grows",
+    "request",
+    "had a history without the listener's earlier promotions, so no frequency cap holds. Store the history after each slate.",
+);
+const NO_FAULT_MET: Kind = (
+    "no_fault_met",
+    "run",
+    "of the command made no request while a node was down, so nothing was tested. Make requests in every run.",
 );
 const ONE_ADDRESS: Kind = (
     "one_address",
@@ -83,8 +109,13 @@ pub struct Verdict {
     pub ok: bool,
     /// The mistakes.
     pub mistakes: Vec<Mistake>,
+    /// What may be a mistake, but does not fail the check.
+    warnings: Vec<String>,
     runs: usize,
+    /// The valid requests, and the invalid ones.
     requests: u64,
+    refused: usize,
+    listeners: usize,
     placements: usize,
     /// The placements whose last report has a final answer.
     finished: usize,
@@ -94,48 +125,103 @@ pub struct Verdict {
     node_crashes: usize,
     actor_crashes: usize,
     shard_moves: usize,
+    /// How many of these faults a call has met.
+    met: Met,
+}
+
+#[derive(Debug, Clone, Serialize)]
+struct Met {
+    node_crashes: usize,
+    actor_crashes: usize,
+    shard_moves: usize,
 }
 
 impl Verdict {
     pub(super) fn of(record: &Record) -> Self {
-        let placements = &record.placements;
         let (mut blamed, excused) = unfinished(record);
-        blamed.insert(NOT_USED_BEFORE_PLAY, placements.iter().filter(|it| it.is_played_after_release).collect());
-        let requests = record.requests() as usize;
-        let others = [
-            (ONE_ADDRESS, if record.requests_by_node.len() == 1 { requests } else { 0 }),
-            (NO_SLATE_LENGTH, record.requests_without_length),
-            (INVALID_EVENTS, record.invalid_events),
-            (COMMAND_FAILED, record.failed_runs),
-            (NO_REQUESTS, if requests == 0 { record.run_ends.len() - record.failed_runs } else { 0 }),
-            (NO_PLACEMENTS, if placements.is_empty() { requests } else { 0 }),
-        ];
-        let mistake = |(kind, noun, rest): Kind, count: usize, placement_id: Option<String>| {
-            (count > 0).then(|| Mistake {
-                kind,
-                count,
-                text: format!("{} {rest}", counted(count as u64, noun)),
-                placement_id,
-            })
-        };
+        for placement in &record.placements {
+            if placement.is_played_after_release {
+                blamed.entry(NOT_USED_BEFORE_PLAY).or_default().push(placement);
+            } else if placement.is_played_in_full && !placement.is_billed {
+                blamed.entry(PLAYS_NOT_BILLED).or_default().push(placement);
+            }
+        }
         let of_placements =
-            blamed.into_iter().map(|(kind, all)| mistake(kind, all.len(), all.first().map(|it| it.id.clone())));
-        let mistakes =
-            Vec::from_iter(of_placements.chain(others.map(|(kind, count)| mistake(kind, count, None))).flatten());
+            blamed.into_iter().map(|(kind, all)| Mistake::new(kind, all.len(), Some(all[0].id.clone())));
+        let mut mistakes = Vec::from_iter(of_placements.chain(other_mistakes(record)));
+        let mut warnings = Vec::new();
+        if record.refused > 0 {
+            let mut refusals = Mistake::new(REFUSED_REQUESTS, record.refused, None);
+            refusals.text = format!("{} The first reason was that {}.", refusals.text, record.first_refusal);
+            if record.refused * REFUSED_ONE_IN > record.refused + record.requests() as usize {
+                mistakes.insert(0, refusals);
+            } else {
+                warnings.push(refusals.text);
+            }
+        }
+        if record.listeners.count() == 1 {
+            warnings.push(ONE_LISTENER.to_owned());
+        }
+        if record.listeners.doubts_histories() && record.listeners.stale_histories() == 0 {
+            warnings.push(DOUBTFUL_HISTORY.to_owned());
+        }
+        // Another mistake may already explain why the evidence is missing.
+        if mistakes.is_empty() && record.node_crashes.met == 0 {
+            mistakes.push(Mistake::new(NO_FAULT_MET, record.run_ends.len(), None));
+        }
         Self {
             ok: mistakes.is_empty(),
             mistakes,
+            warnings,
             runs: record.run_ends.len(),
             requests: record.requests(),
-            placements: placements.len(),
-            finished: placements.iter().filter(|it| it.stage == Stage::Finished).count(),
-            billed: placements.iter().filter(|it| it.is_billed).count(),
+            refused: record.refused,
+            listeners: record.listeners.count(),
+            placements: record.placements.len(),
+            finished: record.placements.iter().filter(|it| it.stage == Stage::Finished).count(),
+            billed: record.placements.iter().filter(|it| it.is_billed).count(),
             excused,
-            node_crashes: record.node_crashes,
-            actor_crashes: record.actor_crashes,
-            shard_moves: record.moves,
+            node_crashes: record.node_crashes.caused,
+            actor_crashes: record.actor_crashes.caused,
+            shard_moves: record.moves.caused,
+            met: Met {
+                node_crashes: record.node_crashes.met,
+                actor_crashes: record.actor_crashes.met,
+                shard_moves: record.moves.met,
+            },
         }
     }
+}
+
+impl Mistake {
+    fn new((kind, noun, rest): Kind, count: usize, placement_id: Option<String>) -> Self {
+        Self { kind, count, text: format!("{} {rest}", counted(count as u64, noun)), placement_id }
+    }
+}
+
+/// The mistakes that concern no single placement.
+fn other_mistakes(record: &Record) -> Vec<Mistake> {
+    let requests = record.requests() as usize;
+    let is_silent = requests + record.refused == 0;
+    let counts = [
+        (ONE_ADDRESS, if record.requests_by_node.len() == 1 && record.node_crashes.met > 0 { requests } else { 0 }),
+        (NO_SLATE_LENGTH, record.requests_without_length),
+        (HISTORY_NEVER_GROWS, record.listeners.stale_histories()),
+        (INVALID_EVENTS, record.invalid_events),
+        (COMMAND_FAILED, record.failed_runs),
+        (NO_REQUESTS, if is_silent { record.run_ends.len() - record.failed_runs } else { 0 }),
+        (NO_PLACEMENTS, if record.placements.is_empty() { requests } else { 0 }),
+    ];
+    let seen = counts.into_iter().filter(|(_, count)| *count > 0);
+    let mut mistakes = Vec::from_iter(seen.map(|(kind, count)| Mistake::new(kind, count, None)));
+    // A full play that has not billed is a mistake of its own.
+    let has_no_full_play = record.placements.iter().all(|it| !it.is_billed && !it.is_played_in_full);
+    if has_no_full_play && record.placements.iter().any(|it| it.stage == Stage::Finished) {
+        let mut nothing = Mistake::new(NOTHING_BILLED, record.placements.len(), None);
+        nothing.text = format!("{} Its longest play had {} milliseconds.", nothing.text, record.longest_play_ms);
+        mistakes.push(nothing);
+    }
+    mistakes
 }
 
 /// The placements without a last report by their likely cause, and the number of those that are excused.
@@ -183,13 +269,20 @@ fn unfinished(record: &Record) -> (BTreeMap<Kind, Vec<&Placement>>, usize) {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = |count: usize, noun: &str| counted(count as u64, noun);
-        writeln!(f, "command     {} made {}", count(self.runs, "run"), counted(self.requests, "request"))?;
-        let [nodes, actors] = [count(self.node_crashes, "node"), count(self.actor_crashes, "actor")];
-        writeln!(f, "faults      {nodes} and {actors} crashed, and {} moved", count(self.shard_moves, "shard"))?;
-        let Self { finished, placements, billed, .. } = self;
+        let Self { requests, refused, finished, placements, billed, met, .. } = self;
+        writeln!(f, "command     {}", count(self.runs, "run"))?;
+        writeln!(
+            f,
+            "requests    {requests} answered and {refused} refused, for {}",
+            count(self.listeners, "listener")
+        )?;
         writeln!(f, "placements  {finished} of {placements} got their last report, and {billed} billed")?;
-        if *billed == 0 && *finished > 0 {
-            writeln!(f, "warning     {NOTHING_BILLED}")?;
+        let nodes = format!("{} of {} node crashes", met.node_crashes, self.node_crashes);
+        let actors = format!("{} of {} actor crashes", met.actor_crashes, self.actor_crashes);
+        let moves = format!("{} of {} shard moves", met.shard_moves, self.shard_moves);
+        writeln!(f, "faults      calls met {nodes}, {actors} and {moves}")?;
+        for warning in &self.warnings {
+            writeln!(f, "warning     {warning}")?;
         }
         if self.excused > 0 {
             writeln!(
@@ -207,77 +300,4 @@ impl fmt::Display for Verdict {
 }
 
 #[cfg(test)]
-mod tests {
-    use andante_api::v1::{self, OutcomeStatus};
-    use andante_client::event;
-    use andante_server::handlers::Witness as _;
-
-    use super::{super::record::NodeWitness, *};
-
-    /// The verdict on a ranker with this habit, which gets 200 placements.
-    fn verdict(habit: &str) -> Verdict {
-        let mut witness = NodeWitness { node: 0, record: Default::default() };
-        for number in 0..200_u8 {
-            witness.node = if habit == "one_address" { 0 } else { usize::from(number % 2) };
-            witness.asked(&v1::ScoreRequest {
-                offers: true,
-                slate_length: (habit != "no_slate_length").into(),
-                ..Default::default()
-            });
-            let hold_out = habit == "hold-outs" && number >= 150;
-            witness.placed(&mut [v1::Placement { token: vec![number], hold_out, ..Default::default() }].iter());
-            let report = |event: v1::OutcomeEvent| {
-                for _ in 0..if habit == "no_retry" { 1 } else { 2 } {
-                    let status = if habit == "bills" { OutcomeStatus::Billed } else { OutcomeStatus::Released };
-                    let result = v1::OutcomeResult { status: status.into(), ..Default::default() };
-                    witness.reported(std::slice::from_ref(&event), &mut [result]);
-                }
-            };
-            let played = event::played(&[number], Duration::from_secs(9));
-            match (habit, number) {
-                ("no_flush", 199) | ("hold-outs", 150..) | ("two late replies", 7..9) | ("three lost plays", 7..10) => {
-                }
-                ("omits every fourth", _) if number % 4 == 3 => {}
-                ("replies lost in crashes", 7..10) => drop(witness.record.lock().crash(witness.node)),
-                ("no_last_report", 5) => report(v1::OutcomeEvent { last: false, ..played }),
-                ("not_used_before_play", 5) => [event::not_used(&[number]), played].into_iter().for_each(report),
-                ("releases after each play", _) => {
-                    [played.clone(), event::not_used(&[number]), played].into_iter().for_each(report)
-                }
-                _ => report(played),
-            }
-        }
-        witness.record.lock().end_run(habit != "command_failed");
-        Verdict::of(&witness.record.lock())
-    }
-
-    fn kinds(habit: &str) -> Vec<&'static str> {
-        verdict(habit).mistakes.iter().map(|mistake| mistake.kind).collect()
-    }
-
-    #[test]
-    fn a_ranker_that_bills_nothing_gets_a_warning() {
-        assert_eq!(verdict("bills").billed, 200);
-        assert_eq!(["bills", "right"].map(|habit| verdict(habit).to_string().contains(NOTHING_BILLED)), [false, true]);
-    }
-
-    #[test]
-    fn each_mistake_gets_its_own_name_and_lost_replies_get_none() {
-        for habit in [
-            "no_retry",
-            "no_flush",
-            "one_address",
-            "no_last_report",
-            "not_used_before_play",
-            "no_slate_length",
-            "command_failed",
-        ] {
-            assert_eq!(kinds(habit), [habit]);
-        }
-        for habit in ["right", "hold-outs", "two late replies", "replies lost in crashes", "releases after each play"] {
-            assert!(kinds(habit).is_empty(), "{habit}");
-        }
-        assert_eq!(kinds("three lost plays"), ["no_last_report"]);
-        assert_eq!(kinds("omits every fourth"), ["no_last_report"]);
-    }
-}
+mod tests;

@@ -24,11 +24,14 @@ use andante_ui_shared::{failure::Failure, look::bar, output::Output};
 use anyhow::Context;
 use futures::FutureExt as _;
 use indicatif::ProgressBar;
+use tokio_util::sync::CancellationToken;
 
 use super::{node::stop_signal, progress::write_lines};
 
 /// Time between two updates of the progress bar.
 const REDRAW: Duration = Duration::from_millis(100);
+
+const NEXT_STEP: &str = "To try a running cluster and its web console, run this command again with --keep.";
 
 const EXAMPLES: &str = "Examples:
   andante demo
@@ -99,7 +102,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.json {
         Output::line(&serde_json::to_string(verdict)?)?;
     } else {
-        Output::line(&format!("{verdict}\nreport      {}", args.report.display()))?;
+        Output::line(&format!("{verdict}\nreport      {}\n\n{NEXT_STEP}", args.report.display()))?;
     }
     Ok(if verdict.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -114,10 +117,16 @@ async fn check_command(Args { command, track, seconds, seed, json, .. }: Args, d
     }
     let options = check::Options { command, tracks, seconds, seed };
     let progress = Progress::default();
+    let stop = CancellationToken::new();
+    let stopping = async {
+        stop_signal().await;
+        stop.cancel();
+        pending().await
+    };
     let verdict = tokio::select! {
-        verdict = check::run(&options, dir, &progress) => verdict?,
+        verdict = check::run(&options, dir, &progress, &stop) => verdict?,
         never = write_lines(&progress).then(|()| pending()), if !json => never,
-        _ = stop_signal() => anyhow::bail!("the check was stopped, so it has no verdict"),
+        never = stopping => never,
     };
     Output::new(json).result(&verdict, ToString::to_string)?;
     Ok(if verdict.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -163,7 +172,7 @@ async fn show(showcase: &mut Showcase, json: bool) -> anyhow::Result<()> {
         let server = addresses.join(",");
         let things = Vec::from_iter(things.iter().map(|(what, command)| format!("  {what:<16}{command}"))).join("\n");
         Output::line(&format!(
-            "The console is at {console}\nA label's first page is at {label}\nCommands reach the cluster with --addr {server}\n\n\
+            "The console is at {console}\nOne label's results are at {label}\nCommands reach the cluster with --addr {server}\n\n\
              Try these in another terminal, and watch the console:\n{things}\n\n\
              Press Ctrl-C to stop the cluster and delete its data. If you have added a node, stop it too."
         ))?;
