@@ -372,7 +372,7 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
         let all = tracks(0..campaigns * each);
         let mut rng = StdRng::seed_from_u64(plays);
         let mut text = String::new();
-        for at_ms in (0..=2 * REQUESTS).map(|request| request * WEEK_MS / REQUESTS) {
+        for at_ms in (0..=2 * REQUESTS).map(|request| START_MS + request * WEEK_MS / REQUESTS) {
             let relevances: Vec<u8> = all.iter().map(|_| rng.random()).collect();
             writeln!(
                 text,

@@ -82,6 +82,15 @@ pub struct Row {
     pub fields: Vec<String>,
 }
 
+/// A value in a format that has lists, such as Parquet or JSON. A missing value is an empty text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Field {
+    /// A single value.
+    One(String),
+    /// The entries of a list.
+    List(Vec<String>),
+}
+
 impl Table {
     /// Reads the header. The input is UTF-8 with `\n` at line ends, as [`reader`](super::text::reader) gives it.
     ///

@@ -33,6 +33,13 @@ pub fn whole(text: &str) -> Result<u64, String> {
     fitting(text, &number, 0)
 }
 
+/// Whether a text is a long number that a spreadsheet has shortened, such as `1.80386E+12`.
+pub fn has_lost_digits(text: &str) -> bool {
+    let Some((mantissa, _)) = text.split_once("E+") else { return false };
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i64;
+    Number::read(text).is_some_and(|number| number.point > SPREADSHEET_DIGITS.max(digits))
+}
+
 /// A whole number of micros. `5.00` is money and not 5 micros.
 ///
 /// # Errors

@@ -11,7 +11,6 @@ use super::{
     visit::{Candidate, History, Request, Slate, Visit},
     world::{World, is_scaled},
 };
-use crate::slate::listener_cost;
 
 /// What promotion cost the listeners, and what it gained the campaigns.
 #[derive(Clone, Debug, Serialize)]
@@ -170,7 +169,7 @@ impl<'a> Hearing<'a> {
     pub(super) fn slate(&mut self, mut visit: Visit, slate: &Slate) -> Option<Visit> {
         let request = &visit.request;
         let organic = request.slate(self.world.slate_length(), []);
-        let cost = listener_cost(&organic, &slate.tracks, |at| request.candidates[at as usize].relevance);
+        let cost = request.cost(&organic, &slate.tracks);
         let (slates, costs) = &mut self.surfaces[request.surface];
         (*slates, *costs) = (*slates + 1, *costs + cost);
         let model = self.world.model(request);

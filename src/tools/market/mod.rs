@@ -39,7 +39,9 @@ use crate::backtest::KnownWeek;
 pub use allocation::{Allocation, CampaignResult, ListenerShare, PopularityClass, SurfaceResult};
 pub use live::run_live;
 pub use offline::run;
-pub use recording::{RECORDING_BYTES_MAX, Recording, RequestTable, SHEET_CAMPAIGNS_MAX};
+pub use recording::{
+    COLUMN_NAMES, Columns, Contents, Naming, RECORDING_BYTES_MAX, Recording, RequestReader, SHEET_CAMPAIGNS_MAX,
+};
 pub use report::{Exchange, HourShare, Lost, OptIns, Progress, Report, SizeClass};
 pub use resilience::Resilience;
 pub use shocks::{Batches, FewerPlays, ReportOrder, Shocks, Stall};
@@ -94,6 +96,10 @@ pub struct Options {
     pub slate_length: Option<u32>,
     /// Whether callers keep that length to themselves, as those of earlier releases do.
     pub withholds_length: bool,
+    /// Whether the first candidates of each recorded request are the caller's own slate.
+    pub own_slates: bool,
+    /// The share of a recording's slates whose listener gets to the promoted tracks.
+    pub reached: f64,
     /// Callers ask that candidates down to this rank are not promoted.
     pub organic_depth: u32,
     /// After each slate, a visit ends with a chance of one in this number. It has at most five slates.
@@ -166,6 +172,8 @@ impl Default for Options {
             odd_input: false,
             slate_length: None,
             withholds_length: false,
+            own_slates: false,
+            reached: 1.0,
             organic_depth: 0,
             slates: 1.0,
             cost_limit: None,

@@ -33,7 +33,7 @@ use super::{
     visit::{Candidate, Request, Slate, Visit},
     world::{Fate, Milestone, World},
 };
-use crate::{backtest::KnownWeek, slate::listener_cost};
+use crate::backtest::KnownWeek;
 
 /// The time after the flights in which the last outcomes arrive and the last allowances close.
 const AFTER_FLIGHT_MS: u64 = 4 * HOUR_MS;
@@ -232,8 +232,7 @@ impl<'a> Market<'a> {
                 usage.offers += offers as f64;
                 usage.offered_cost += offered_cost;
                 usage.used += slate.tracks.iter().filter(|at| !organic.contains(at)).count() as f64;
-                usage.used_cost +=
-                    listener_cost(&organic, &slate.tracks, |at| request.candidates[at as usize].relevance);
+                usage.used_cost += request.cost(&organic, &slate.tracks);
             }
             let Some(mut visit) = self.record.hearing.slate(visit, &slate) else { return };
             visit.request.now_ms = now_ms;
@@ -286,7 +285,10 @@ impl<'a> Market<'a> {
         let request = &draft.visit.request;
         let node = draft.node;
         let relevances: Vec<f64> = request.relevances().collect();
-        let organic = Organic::new(self.world.slate_rule(), &relevances);
+        let mut rule = self.world.slate_rule();
+        rule.length -= request.pinned;
+        rule.organic_depth = rule.organic_depth.saturating_sub(request.pinned);
+        let organic = Organic::new(rule, &relevances);
         self.record.opportunities(request, draft.unit);
         let limits = self.limits();
         let meter = &mut self.sources.entry(draft.source).or_default().meter;

@@ -1,40 +1,38 @@
-//! Reads a file of ranked requests, and fits the campaigns of a sheet to its time.
+//! The ranked requests of a real service, and the campaigns that are played on them.
+//!
+//! The `reader` takes rows of any format. It finds their `columns`, reads each `cell`, and checks their `grouping` into
+//! requests. `json` turns objects into such rows. `flights` fits the campaigns of a sheet to the requests' time.
 
-mod table;
+mod cell;
+mod columns;
+mod flights;
+mod grouping;
+mod json;
+mod reader;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
+    fmt,
     ops::Range,
 };
 
-use andante_api::v1::CampaignSpec;
+use andante_base::words::{counted, moment};
 use andante_campaign::{
-    limits::{RELEVANCE_MAX, TRACK_BYTES_MAX},
-    markets::served_as,
     proto::Spec,
     traffic::{HOUR_MS, HOURS, Shape},
 };
-use andante_files::{
-    JsonError,
-    json::{Document, Node},
-    value,
-};
-use andante_rules::review::stored_settings;
+use andante_files::value;
+use serde::Serialize;
 
-pub use self::table::RequestTable;
-use super::{
-    DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, START_MS,
-    survey::Popularity,
-    visit::{Candidate, Request},
+pub use self::{
+    columns::{COLUMN_NAMES, Columns, Naming},
+    flights::SHEET_CAMPAIGNS_MAX,
+    reader::RequestReader,
 };
+use super::{DAY_MS, START_MS, survey::Popularity, visit::Request};
 
 /// The largest text of a recording. It holds about 300,000 requests with a hundred candidates.
 pub const RECORDING_BYTES_MAX: u64 = 1 << 30;
-/// The most candidates of a request, as in the API, and the most surfaces of a recording.
-const CANDIDATES_MAX: usize = 500;
-const SURFACES_MAX: usize = 1_024;
-/// The most campaigns of a sheet. Each has a cell on every simulated node.
-pub const SHEET_CAMPAIGNS_MAX: usize = 20_000;
 /// The start of the year 2200. A later time is probably in microseconds.
 const AT_MAX_MS: u64 = 7_258_118_400_000;
 /// The years 2001 to 2200 in seconds. Times in milliseconds may count from 0, so such a time is only doubtful.
@@ -43,17 +41,16 @@ const LIKE_SECONDS: Range<u64> = 1_000_000_000..AT_MAX_MS / 1_000;
 const STREAM_CHANCE_DEFAULT: f64 = 0.65;
 /// The market of a request that names none. ISO 3166 leaves this code unassigned.
 const NO_MARKET: [u8; 2] = *b"ZZ";
-const ONLY_LISTENS: &str = "A replay needs all candidates of each request, with their relevances. A file of listens cannot be \
-                            replayed, because it lacks the tracks that were not played";
-const NEEDS_LISTS: &str = "In JSON, each line is one request, with the lists track_ids and relevances";
 const WEEK_MS: u64 = 7 * DAY_MS;
 /// A longer pause between a listener's requests ends a visit.
 const PAUSE_MAX_MS: u64 = HOUR_MS / 2;
+/// Fewer hours of requests may have far more or far less traffic than the rest of a day.
+const WHOLE_DAY_FROM_MS: u64 = 22 * HOUR_MS;
 
 /// Ranked requests from a real service.
 #[derive(Debug, Default)]
 pub struct Recording {
-    /// In the order of time.
+    /// In the order of time. A relevance is NaN if it is missing or negative, and infinite if it is above the range.
     pub(super) requests: Vec<Request>,
     /// The number of requests in each visit.
     pub(super) visit_lengths: Vec<u32>,
@@ -62,12 +59,53 @@ pub struct Recording {
     pub(super) listeners: Names,
     /// The campaigns of a sheet. If there are none, the market draws its own.
     pub(super) campaigns: Vec<Spec>,
-    has_chances: bool,
+    /// The names of those whose dates do not overlap the requests.
+    pub(super) moved: BTreeSet<String>,
+    /// Whether a campaign plays with clearly less than its budget.
+    has_cut_budgets: bool,
+    contents: Contents,
+    /// How much later the requests are played than the file has them.
+    shift_ms: u64,
+    /// Whether some candidates had no stream chance.
+    pub(super) lacks_chances: bool,
+    lacks_listeners: bool,
     /// Whether some times had no zone.
     assumes_utc: bool,
-    has_times_like_seconds: bool,
     /// Whether requests of one listener at different times had the same id.
     reuses_ids: bool,
+    /// Sentences on rows that may have been grouped wrongly.
+    doubts: Vec<String>,
+}
+
+/// What a file of requests has had.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Contents {
+    requests: u64,
+    listeners: u64,
+    /// The fewest, the median and the most candidates of a request.
+    candidates: [usize; 3],
+    /// The times of the first and the last request.
+    first_ms: u64,
+    last_ms: u64,
+    /// The candidates that cannot be promoted, because their relevances are missing or out of range.
+    invalid_candidates: u64,
+    ignored_columns: BTreeSet<String>,
+}
+
+impl fmt::Display for Contents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [fewest, median, most] = self.candidates;
+        let [from, to] = [self.first_ms, self.last_ms].map(moment);
+        write!(f, "{} of {}", counted(self.requests, "request"), counted(self.listeners, "listener"))?;
+        write!(f, " from {from} to {to}, with {} each", counted(median as u64, "candidate"))?;
+        if fewest < most {
+            write!(f, " at the median ({fewest} to {most})")?;
+        }
+        match Vec::from_iter(self.ignored_columns.iter().map(String::as_str)).join(", ") {
+            none if none.is_empty() => write!(f, ". No column was ignored."),
+            ignored => write!(f, ". These columns were ignored: {ignored}. --map-column gives a column a meaning."),
+        }
+    }
 }
 
 /// Numbers names in the order in which they first come.
@@ -78,44 +116,48 @@ pub(super) struct Names {
 }
 
 impl Names {
-    fn number(&mut self, name: String) -> usize {
-        *self.numbers.entry(name).or_insert_with_key(|name| {
-            self.list.push(name.clone());
-            self.list.len() - 1
-        })
+    fn number(&mut self, name: &str) -> usize {
+        if let Some(number) = self.numbers.get(name) {
+            return *number;
+        }
+        self.numbers.insert(name.to_owned(), self.list.len());
+        self.list.push(name.to_owned());
+        self.list.len() - 1
     }
 }
 
 impl Recording {
-    /// Reads JSON objects with `at_ms`, `listener`, `track_ids` and `relevances`, and optionally `surface`, `market` and
-    /// `stream_chances`. Of the output of `andante feed decisions`, it reads the requests for offers and slots.
+    /// Reads one text with the usual names of columns, whose times are milliseconds. [`RequestReader`] reads all others.
     ///
     /// # Errors
-    /// The line and the field that are wrong, or why the file as a whole cannot be played.
+    /// The line and the column that are wrong, or why the requests as a whole cannot be played.
     pub fn read(text: &str) -> Result<Self, String> {
-        let document = Document::new(text);
-        let mut recording = Self::default();
-        document.values()?.into_iter().try_for_each(|record| recording.add(record))?;
-        recording.finished()
+        let mut reader = RequestReader::new(Naming::default(), value::whole);
+        reader.read_text(text.to_owned())?;
+        reader.finish()
     }
 
-    /// Orders the requests, and checks them as a whole.
-    fn finished(mut self) -> Result<Self, String> {
-        let requests = &mut self.requests;
-        requests.sort_by_key(|request| request.now_ms);
-        let (first, last) = requests.first().zip(requests.last()).ok_or("the file has no request with candidates")?;
-        let first_ms = first.now_ms;
-        let length_ms = last.now_ms - first.now_ms;
-        if !(FLIGHT_MIN_MS..=FLIGHT_MAX_MS).contains(&length_ms) {
-            let [length, least, most] = [length_ms, FLIGHT_MIN_MS, FLIGHT_MAX_MS].map(value::length_text);
-            return Err(format!("at_ms: the requests must span {least} to {most}, but they span {length}"));
-        }
-        self.has_times_like_seconds = LIKE_SECONDS.contains(&first_ms);
+    /// Orders the requests, of which there is at least one, and sums them up.
+    fn finished(mut self) -> Self {
+        self.requests.sort_by_key(|request| request.now_ms);
+        let [first_ms, end_ms] = self.span_ms();
+        let mut sizes = Vec::from_iter(self.requests.iter().map(|request| request.candidates.len()));
+        sizes.sort_unstable();
+        let candidates = self.requests.iter().flat_map(|request| &request.candidates);
+        self.contents = Contents {
+            requests: self.requests(),
+            listeners: self.listeners.list.len() as u64,
+            candidates: [0, sizes.len() / 2, sizes.len() - 1].map(|at| sizes[at]),
+            first_ms,
+            last_ms: end_ms - 1,
+            invalid_candidates: candidates.filter(|candidate| !candidate.relevance.is_finite()).count() as u64,
+            ignored_columns: std::mem::take(&mut self.contents.ignored_columns),
+        };
         // Times may count from 0. Whole weeks keep the hour and the weekday.
-        let shift_ms = START_MS.saturating_sub(first_ms).next_multiple_of(WEEK_MS);
-        requests.iter_mut().for_each(|request| request.now_ms += shift_ms);
+        self.shift_ms = START_MS.saturating_sub(first_ms).next_multiple_of(WEEK_MS);
+        self.requests.iter_mut().for_each(|request| request.now_ms += self.shift_ms);
         self.join_visits();
-        Ok(self)
+        self
     }
 
     /// Gives each request the number of its visit. A request continues the previous one of its listener and surface if it
@@ -137,154 +179,47 @@ impl Recording {
         }
     }
 
-    fn add(&mut self, record: Node) -> Result<(), JsonError> {
-        let [kind, mode, at_ms, listener, surface, market, tracks, relevances, chances] = record.fields([
-            "type",
-            "mode",
-            "at_ms",
-            "listener",
-            "surface",
-            "market",
-            "track_ids",
-            "relevances",
-            "stream_chances",
-        ])?;
-        let word = |node: Option<Node>| node.and_then(|node| node.text().ok());
-        let kind = word(kind);
-        let mode = word(mode);
-        if matches!(kind.as_deref(), Some("claim" | "dropped")) || mode.as_deref() == Some("preview") {
-            return Ok(());
-        }
-        let missing = |field: &str| record.wrong(field, "it is missing");
-        if tracks.is_none() && relevances.is_none() {
-            return Err(record.wrong("track_ids", format!("it is missing. {NEEDS_LISTS}. {ONLY_LISTENS}")));
-        }
-        self.has_chances |= chances.is_some();
-        let at_ms = at_ms.ok_or_else(|| missing("at_ms"))?;
-        let now_ms = at_ms.whole().filter(|ms| *ms < AT_MAX_MS);
-        let now_ms = now_ms.ok_or_else(|| at_ms.unexpected("at_ms", "a time in milliseconds like 1805011200000"))?;
-        let listener = id(listener.ok_or_else(|| missing("listener"))?, "listener")?;
-        let surface = surface.map(|node| id(node, "surface")).transpose()?.unwrap_or_default().to_ascii_lowercase();
-        let market = market.map_or(Ok(NO_MARKET), market_code)?;
-        let tracks = list(tracks.ok_or_else(|| missing("track_ids"))?, "track_ids", None)?;
-        let relevances = list(relevances.ok_or_else(|| missing("relevances"))?, "relevances", Some(tracks.len()))?;
-        let chances = chances.map(|node| list(node, "stream_chances", Some(tracks.len()))).transpose()?;
-
-        let mut candidates = Vec::with_capacity(tracks.len());
-        let mut seen = HashSet::with_capacity(tracks.len());
-        for (at, (track, relevance)) in tracks.into_iter().zip(relevances).enumerate() {
-            let relevance = match number(relevance, ("relevances", at), RELEVANCE_MAX) {
-                // The decision log has the relevances as the caller gave them. The node left an invalid one out.
-                Err(_) if kind.as_deref() == Some("decision") => continue,
-                relevance => relevance?,
-            };
-            let chance = chances.as_ref().map(|chances| number(chances[at], ("stream_chances", at), 1.0));
-            let stream_chance = chance.unwrap_or(Ok(STREAM_CHANCE_DEFAULT))? as f32;
-            let track = self.tracks.number(track_id(track, at)?) as u32;
-            if seen.insert(track) {
-                candidates.push(Candidate { track, stream_chance, relevance });
-            }
-        }
-        if !candidates.is_empty() {
-            let listener = self.listeners.number(listener);
-            let surface = self.surfaces.number(surface);
-            if surface >= SURFACES_MAX {
-                return Err(record.wrong("surface", format!("a file may have at most {SURFACES_MAX} surfaces")));
-            }
-            self.requests.push(Request { number: 0, now_ms, listener, surface, market, candidates });
-        }
-        Ok(())
-    }
-
-    /// Adds the campaigns of a sheet, each with its line. Their dates are stretched, so that the earliest start is the
-    /// first request and the latest end is the last one. A campaign without a start begins at `now_ms`. Returns notes on
-    /// the settings that the market cannot follow.
-    ///
-    /// # Errors
-    /// The line and the field that a cluster would refuse.
-    pub fn add_campaigns(&mut self, sheet: Vec<(u64, CampaignSpec)>, now_ms: u64) -> Result<Vec<String>, String> {
-        if !(1..=SHEET_CAMPAIGNS_MAX).contains(&sheet.len()) {
-            return Err(format!("the file must have from 1 to {SHEET_CAMPAIGNS_MAX} campaigns"));
-        }
-        let mut names = HashSet::new();
-        for (line, given) in sheet {
-            // The flight may be over by now.
-            let created_ms = if given.start_ms > 0 { given.start_ms } else { now_ms };
-            let spec = stored_settings(&given, created_ms).map_err(|violations| {
-                let each = violations.iter().map(|violation| {
-                    format!("line {line}, {}: {}", violation.field.trim_start_matches("spec."), violation.description)
-                });
-                each.collect::<Vec<_>>().join("\n")
-            })?;
-            if !names.insert(spec.name.clone()) {
-                return Err(format!("line {line}, name: {:?} is in the file more than once", spec.name));
-            }
-            self.campaigns.push(spec);
-        }
-        let [start_ms, end_ms] = self.span_ms();
-        let (first_ms, last_ms) =
-            self.campaigns.iter().fold((u64::MAX, 0), |(a, b), spec| (a.min(spec.start_ms), b.max(spec.end_ms)));
-        let stretched = |ms: u64| {
-            start_ms
-                + (u128::from(ms - first_ms) * u128::from(end_ms - start_ms) / u128::from(last_ms - first_ms)) as u64
-        };
-        let has_markets = self.requests.iter().any(|request| request.market != NO_MARKET);
-        let mut targeted = 0;
-        let markets = HashSet::<_>::from_iter(self.requests.iter().map(|request| served_as(request.market)));
-        let is_asked = |code: &String| code.as_bytes().try_into().is_ok_and(|code| markets.contains(&served_as(code)));
-        let mut absent = 0;
-        let mut without_surface = 0;
-        let mut without_market = 0;
-        let mut capped = 0;
-        for spec in &mut self.campaigns {
-            let was_cap_in_the_way = is_cap_in_the_way(spec);
-            spec.start_ms = stretched(spec.start_ms);
-            spec.end_ms = stretched(spec.end_ms).max(spec.start_ms + FLIGHT_MIN_MS);
-            targeted += usize::from(!has_markets && !std::mem::take(&mut spec.markets).is_empty());
-            absent += usize::from(!spec.tracks.iter().any(|track| self.tracks.numbers.contains_key(track)));
-            let has_surface = spec.surfaces.iter().any(|surface| self.surfaces.numbers.contains_key(surface));
-            without_surface += usize::from(!spec.surfaces.is_empty() && !has_surface);
-            without_market += usize::from(!spec.markets.is_empty() && !spec.markets.iter().any(is_asked));
-            capped += usize::from(is_cap_in_the_way(spec) && !was_cap_in_the_way);
-        }
-        let notes = [
-            (targeted, "campaigns that run in all markets, because no request names its market"),
-            (absent, "campaigns whose tracks are in no request"),
-            (without_surface, "campaigns whose surfaces are in no request"),
-            (without_market, "campaigns whose markets are in no request"),
-            (capped, "campaigns whose daily caps cannot spend their budgets, because the requests cover too few days"),
-        ];
-        Ok(notes.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what}: {count}")).collect())
-    }
-
     /// The number of requests.
     pub fn requests(&self) -> u64 {
         self.requests.len() as u64
     }
 
-    /// The number of requests whose candidates all fit into a slate, so that none can be promoted.
+    /// What the files have had.
+    pub fn contents(&self) -> &Contents {
+        &self.contents
+    }
+
+    /// The number of requests whose valid candidates all fit into a slate, so that none can be promoted.
     pub fn requests_without_choice(&self, slate_length: u32) -> u64 {
-        self.requests.iter().filter(|request| request.candidates.len() <= slate_length as usize).count() as u64
+        let valid = |request: &Request| request.relevances().filter(|relevance| !relevance.is_nan()).count();
+        self.requests.iter().filter(|request| valid(request) <= slate_length as usize).count() as u64
     }
 
     /// What a replay must assume, because the files do not say it.
     pub fn assumptions(&self) -> Vec<String> {
+        let Contents { first_ms, last_ms, invalid_candidates, .. } = self.contents;
         let chance = value::percent::<0>(STREAM_CHANCE_DEFAULT);
         let all = [
+            (
+                invalid_candidates > 0,
+                &*format!(
+                    "Candidates whose relevance is missing, negative or above 1,000,000 are never promoted, as on a node. \
+                     The file has {invalid_candidates} of them. Turn unbounded scores into probabilities, for example with a sigmoid."
+                ),
+            ),
             (self.assumes_utc, "Times without a zone are in UTC."),
             (
-                self.has_times_like_seconds,
+                LIKE_SECONDS.contains(&first_ms),
                 "at_ms is in milliseconds, although its values look like seconds. If they are, multiply them by 1,000.",
             ),
             (
                 self.reuses_ids,
                 "Rows with the same request_id count as different requests if they are more than ten seconds apart.",
             ),
+            (self.lacks_listeners, "Each decision without a listener is for a new one, so no frequency cap limits it."),
             (
-                !self.has_chances,
-                &format!(
-                    "Each track of a slate is streamed with a chance of {chance}. The file gives no stream chances."
-                ),
+                self.lacks_chances,
+                &format!("Without a stream chance, a listener who reaches a track streams it with {chance}."),
             ),
             (
                 self.campaigns.is_empty(),
@@ -292,11 +227,17 @@ impl Recording {
                  --campaign-file.",
             ),
             (
-                !self.campaigns.is_empty(),
-                "The campaigns' dates are stretched over the time of the requests, with their whole budgets.",
+                self.has_cut_budgets,
+                "Each campaign plays the part of its flight that the requests cover, with that part of its budget.",
+            ),
+            (
+                self.has_cut_budgets && last_ms - first_ms < WHOLE_DAY_FROM_MS,
+                "The requests cover less than a day, and the other hours are taken to have as much traffic. If your traffic is \
+                 uneven, replay whole days, or scale the budgets with --demand.",
             ),
         ];
-        all.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned()).collect()
+        let holding = all.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned());
+        self.doubts.iter().cloned().chain(holding).collect()
     }
 
     /// The time of the first request, and the moment after the last one.
@@ -337,54 +278,4 @@ impl Recording {
             ms => requests[hour].max(1.0) / ms as f64 / mean,
         }))
     }
-}
-
-/// Whether a campaign's daily cap keeps it from spending its budget.
-fn is_cap_in_the_way(spec: &Spec) -> bool {
-    let days = (spec.end_ms - spec.start_ms).div_ceil(DAY_MS);
-    spec.daily_cap_micros > 0 && spec.daily_cap_micros.saturating_mul(days) < spec.budget_micros
-}
-
-/// An id, which may be written as a whole number.
-fn id(node: Node, field: impl std::fmt::Display) -> Result<String, JsonError> {
-    let id = if node.is_text() { Some(value::clean(&node.text()?)) } else { node.whole().map(|id| id.to_string()) };
-    id.ok_or_else(|| node.unexpected(field, "an id in quotes"))
-}
-
-fn track_id(node: Node, at: usize) -> Result<String, JsonError> {
-    let field = format_args!("track_ids[{at}]");
-    let id = Some(id(node, field)?).filter(|id| (1..=TRACK_BYTES_MAX).contains(&id.len()));
-    id.ok_or_else(|| node.unexpected(field, format_args!("an id of 1 to {TRACK_BYTES_MAX} bytes")))
-}
-
-fn market_code(node: Node) -> Result<[u8; 2], JsonError> {
-    market_of(&id(node, "market")?).ok_or_else(|| node.unexpected("market", "two letters like \"SE\""))
-}
-
-fn market_of(text: &str) -> Option<[u8; 2]> {
-    match *text.to_ascii_uppercase().as_bytes() {
-        [] => Some(NO_MARKET),
-        [first @ b'A'..=b'Z', second @ b'A'..=b'Z'] => Some([first, second]),
-        _ => None,
-    }
-}
-
-/// A list with an entry for each candidate.
-fn list<'a>(node: Node<'a>, field: &str, tracks: Option<usize>) -> Result<Vec<Node<'a>>, JsonError> {
-    let items = node.items().map_err(|_| node.unexpected(field, "a list"))?;
-    match (items.len(), tracks) {
-        (count, Some(tracks)) if count != tracks => {
-            Err(node.wrong(field, format!("it has {count} entries, but track_ids has {tracks}")))
-        }
-        (count, _) if count > CANDIDATES_MAX => {
-            Err(node.wrong(field, format!("it has {count} entries, but a request may have at most {CANDIDATES_MAX}")))
-        }
-        _ => Ok(items),
-    }
-}
-
-fn number(node: Node, (field, at): (&str, usize), max: f64) -> Result<f64, JsonError> {
-    // The addition turns -0 into 0.
-    let number = node.decimal().filter(|number| (0.0..=max).contains(number)).map(|number| number + 0.0);
-    number.ok_or_else(|| node.unexpected(format_args!("{field}[{at}]"), format_args!("a number from 0 to {max}")))
 }

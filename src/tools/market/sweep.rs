@@ -1,13 +1,15 @@
 //! Plays one market with the recommended set-up at several limits on listener cost, and makes a page of the results.
 
+mod answer;
+
 use andante_files::value::{money_text, percent, rounded_micros};
 use andante_machine::sort::SharedSort as _;
 use andante_status::setup::{FREQUENCY_CAP, LISTENER_COST_LIMIT};
 use askama::Template;
 use serde::Serialize;
 
-use super::{CampaignResult, Options, run};
-use crate::chart::{BLUE, Chart, Curve};
+use super::{CampaignResult, Contents, Options, Report, run};
+use crate::chart::{BLUE, Chart, Curve, ORANGE};
 
 const LIMITS: [f64; 5] = [0.0025, 0.005, LISTENER_COST_LIMIT, 0.02, 0.04];
 /// The page explains a listener cost that is more than this many times its limit.
@@ -15,10 +17,18 @@ const EXCEEDED_ABOVE: f64 = 1.2;
 /// It also explains a delivery below the second share while less than the first share of the highest limit is used.
 const UNUSED_BELOW: f64 = 0.5;
 const SHORT_BELOW: f64 = 0.9;
+/// For the low end of the revenue, half of the listeners leave within this many tracks. In real listening it takes twelve.
+const HALF_LEAVE_WITHIN: f64 = 5.0;
+/// Revenue gets a chart if its lowest value is below this share of its highest one.
+const FLAT_FROM: f64 = 0.9;
 
 /// The results at all limits.
 #[derive(Debug, Serialize)]
 pub struct Sweep {
+    /// The result in a sentence, and then what can change it by much.
+    pub answer: Vec<String>,
+    /// What the files have had.
+    pub read: Contents,
     requests: u64,
     limits: Vec<AtLimit>,
     /// The limit at which the page lists the campaigns.
@@ -32,6 +42,8 @@ struct AtLimit {
     cost_limit: f64,
     listener_cost: f64,
     revenue_micros: u64,
+    /// The revenue if listeners leave early. It is `None` if the file's stream chances already allow for that.
+    revenue_low_micros: Option<u64>,
     /// The billed share of all budgets.
     delivered: f64,
     billed: u64,
@@ -45,10 +57,21 @@ struct AtLimit {
 #[template(path = "market/sweep.html")]
 struct Page<'a> {
     sweep: &'a Sweep,
-    /// Each with its title and its explanation.
-    charts: [(&'static str, &'static str, String); 4],
+    chart: Option<String>,
     limit: String,
     campaigns: Vec<[String; 7]>,
+}
+
+impl AtLimit {
+    /// The revenue or its range, with this text between the two ends.
+    fn revenue(&self, between: &str) -> String {
+        let [low, high] = [self.low_micros(), self.revenue_micros].map(|micros| money_text(rounded_micros(micros)));
+        if low == high { high } else { format!("{low}{between}{high}") }
+    }
+
+    fn low_micros(&self) -> u64 {
+        self.revenue_low_micros.unwrap_or(self.revenue_micros)
+    }
 }
 
 impl Sweep {
@@ -58,39 +81,44 @@ impl Sweep {
     pub const COLUMNS: [&str; 7] =
         ["limit", "listener cost", "revenue", "delivery", "billed plays", "net gain", "other artists' loss"];
 
-    /// The usual limits, and that of the options.
-    pub fn limits(options: &Options) -> Vec<f64> {
-        let mut limits = Vec::from_iter(LIMITS.into_iter().chain(options.cost_limit));
-        limits.shared_sort_by(f64::total_cmp);
-        limits.dedup();
-        limits
+    /// How often [`Sweep::play`] plays the market.
+    pub fn plays(options: &Options) -> usize {
+        limits(options).len() * (1 + usize::from(reached_by_impatient(options).is_some()))
     }
 
-    /// Plays the market once for each limit.
+    /// Plays the market for each limit. Without stream chances, it plays it again with listeners who leave early.
     ///
     /// # Errors
     /// The traffic is too thin for any campaign.
     pub fn play(given: &Options) -> anyhow::Result<Self> {
         let cost_limit = given.cost_limit.unwrap_or(LISTENER_COST_LIMIT);
-        let mut sweep = Self { requests: 0, limits: Vec::new(), cost_limit, assumptions: assumptions(given) };
+        let read = given.recording.as_ref().map(|recording| recording.contents().clone()).unwrap_or_default();
+        let assumptions = assumptions(given);
+        let mut sweep = Self { answer: Vec::new(), read, requests: 0, limits: Vec::new(), cost_limit, assumptions };
         let slate_length = given.slate_length.or(Some(Self::SLATE_LENGTH));
         let options = Options { slate_length, frequency_cap: FREQUENCY_CAP, optimum_slates: 0, ..given.clone() };
-        for cost_limit in Self::limits(given) {
-            let report = run(&Options { cost_limit: Some(cost_limit), ..options.clone() })?;
+        for cost_limit in limits(given) {
+            let options = Options { cost_limit: Some(cost_limit), ..options.clone() };
+            let report = run(&options)?;
+            let impatient =
+                reached_by_impatient(given).map(|reached| run(&Options { reached, ..options })).transpose()?;
+            let revenue_micros = revenue_micros(&report);
             let found = report.allocation;
             sweep.requests = report.requests;
             sweep.limits.push(AtLimit {
                 cost_limit,
                 listener_cost: found.listener_cost,
-                revenue_micros: found.campaigns.iter().map(|campaign| campaign.revenue_micros).sum(),
+                revenue_micros,
+                revenue_low_micros: impatient.as_ref().map(|low| self::revenue_micros(low).min(revenue_micros)),
                 delivered: report.utilisation[2],
                 billed: report.billed,
                 net_gain: found.net_gain,
                 outsiders_loss: found.outsiders_loss,
-                overspend_micros: report.overspend_micros,
+                overspend_micros: report.overspend_micros + impatient.map_or(0, |low| low.overspend_micros),
                 campaigns: found.campaigns,
             });
         }
+        sweep.answer = sweep.chosen().map(|at| answer::sentences(at, given)).unwrap_or_default();
         if sweep.limits.iter().any(|at| at.listener_cost > EXCEEDED_ABOVE * at.cost_limit) {
             let why = "The nodes begin without a measurement, and these requests are too few for them to settle at each limit.";
             sweep.assumptions.push(why.to_owned());
@@ -104,6 +132,10 @@ impl Sweep {
         Ok(sweep)
     }
 
+    fn chosen(&self) -> Option<&AtLimit> {
+        self.limits.iter().find(|at| at.cost_limit == self.cost_limit)
+    }
+
     /// Whether any budget was exceeded.
     pub fn is_overspent(&self) -> bool {
         self.limits.iter().any(|at| at.overspend_micros > 0)
@@ -115,7 +147,7 @@ impl Sweep {
             [
                 percent::<2>(at.cost_limit),
                 percent::<2>(at.listener_cost),
-                money_text(rounded_micros(at.revenue_micros)),
+                at.revenue("–"),
                 percent::<1>(at.delivered),
                 at.billed.to_string(),
                 at.net_gain.to_string(),
@@ -125,36 +157,29 @@ impl Sweep {
         self.limits.iter().map(row).collect()
     }
 
+    /// The revenue against the limit, unless it is flat.
+    fn chart(&self) -> anyhow::Result<Option<String>> {
+        let revenues = || self.limits.iter().map(|at| at.revenue_micros as f64);
+        if revenues().fold(f64::INFINITY, f64::min) >= FLAT_FROM * revenues().fold(0.0, f64::max) {
+            return Ok(None);
+        }
+        let curve = |name, colour, micros: fn(&AtLimit) -> u64| {
+            let points = self.limits.iter().map(|at| (100.0 * at.cost_limit, micros(at) as f64 / 1e6)).collect();
+            Curve { points, colour, name }
+        };
+        let mut curves = vec![curve("revenue", BLUE, |at| at.revenue_micros)];
+        if self.limits.iter().any(|at| at.low_micros() < at.revenue_micros) {
+            curves.push(curve("if listeners leave early", ORANGE, AtLimit::low_micros));
+        }
+        let x_max = self.limits.last().map_or(1.0, |at| 100.0 * at.cost_limit);
+        Chart { x_name: "limit on listener cost (%)", x_max, curves, ..Chart::default() }.linear("revenue").map(Some)
+    }
+
     /// A complete page.
     ///
     /// # Errors
-    /// A chart could not be drawn.
+    /// The chart could not be drawn.
     pub fn html(&self) -> anyhow::Result<String> {
-        let chart = |name: &'static str, value: fn(&AtLimit) -> f64| {
-            let points = Vec::from_iter(self.limits.iter().map(|at| (100.0 * at.cost_limit, value(at))));
-            let x_max = points.last().map_or(1.0, |(x, _)| *x);
-            let curves = vec![Curve { points, colour: BLUE, name }];
-            Chart { x_name: "limit on listener cost (%)", x_max, curves, ..Chart::default() }.linear(name)
-        };
-        let charts = [
-            (
-                "Revenue",
-                "The campaigns pay this much for these requests.",
-                chart("revenue", |at| at.revenue_micros as f64 / 1e6)?,
-            ),
-            ("Delivery", "This share of all budgets is spent.", chart("delivery (%)", |at| 100.0 * at.delivered)?),
-            (
-                "Net gain",
-                "The campaigns' tracks get this many more plays than without promotion.",
-                chart("plays", |at| at.net_gain as f64)?,
-            ),
-            (
-                "Other artists' loss",
-                "Tracks without a campaign lose this share of their streams.",
-                chart("loss (%)", |at| 100.0 * at.outsiders_loss)?,
-            ),
-        ];
-        let listed = self.limits.iter().filter(|at| at.cost_limit == self.cost_limit).flat_map(|at| &at.campaigns);
         let row = |of: &CampaignResult| {
             [
                 of.name.clone(),
@@ -166,9 +191,28 @@ impl Sweep {
                 money_text(of.revenue_micros),
             ]
         };
-        Ok(Page { sweep: self, charts, limit: percent::<2>(self.cost_limit), campaigns: listed.map(row).collect() }
-            .render()?)
+        let campaigns = self.chosen().iter().flat_map(|at| &at.campaigns).map(row).collect();
+        Ok(Page { sweep: self, chart: self.chart()?, limit: percent::<2>(self.cost_limit), campaigns }.render()?)
     }
+}
+
+/// The usual limits, and that of the options.
+fn limits(options: &Options) -> Vec<f64> {
+    let mut limits = Vec::from_iter(LIMITS.into_iter().chain(options.cost_limit));
+    limits.shared_sort_by(f64::total_cmp);
+    limits.dedup();
+    limits
+}
+
+/// The share of impatient listeners who reach a slate's last track. It is `None` if the file's chances allow for that.
+fn reached_by_impatient(options: &Options) -> Option<f64> {
+    let earlier_tracks = f64::from(options.slate_length.unwrap_or(Sweep::SLATE_LENGTH) - 1);
+    let lacks_chances = options.recording.as_ref().is_some_and(|recording| recording.lacks_chances);
+    (lacks_chances && earlier_tracks > 0.0).then(|| HALF_LEAVE_WITHIN / (HALF_LEAVE_WITHIN + earlier_tracks))
+}
+
+fn revenue_micros(report: &Report) -> u64 {
+    report.allocation.campaigns.iter().map(|campaign| campaign.revenue_micros).sum()
 }
 
 fn assumptions(given: &Options) -> Vec<String> {
@@ -185,6 +229,18 @@ fn assumptions(given: &Options) -> Vec<String> {
         Some(format!(
             "A campaign without a frequency cap of its own reaches a listener at most {FREQUENCY_CAP} times a day."
         )),
+        Some(match given.own_slates {
+            true => "The first candidates of each request, in the order of the file, are your own slate.".to_owned(),
+            false => {
+                "A slate has the most relevant candidates. If the first candidates are your slate, add --own-slate."
+                    .to_owned()
+            }
+        }),
+        Some("The file has all of your traffic. If it is a sample of 1 %, add --demand 0.01.".to_owned()).filter(
+            |_| {
+                given.demand == 1.0 && given.recording.as_ref().is_some_and(|recording| !recording.campaigns.is_empty())
+            },
+        ),
         Some("Every placement gets its last report, and promotion does not change the later requests.".to_owned()),
     ];
     all.into_iter().flatten().collect()

@@ -1,5 +1,7 @@
 //! A listener's visit, and how a caller builds its slates.
 
+use andante_campaign::slate::counted_from;
+
 use crate::slate::{self, Boost};
 
 /// A track that a caller could play.
@@ -12,7 +14,7 @@ pub(super) struct Candidate {
 }
 
 /// A request for one slate.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Request {
     /// The number of its visit.
     pub(super) number: u64,
@@ -22,6 +24,10 @@ pub(super) struct Request {
     pub(super) market: [u8; 2],
     /// Each track comes once.
     pub(super) candidates: Vec<Candidate>,
+    /// Whether the first candidates are the caller's own slate.
+    pub(super) is_own: bool,
+    /// The places of the slate that belong to pinned tracks. Those are not among the candidates.
+    pub(super) pinned: usize,
 }
 
 impl Request {
@@ -29,9 +35,43 @@ impl Request {
         self.candidates.iter().map(|candidate| candidate.relevance)
     }
 
-    /// The positions of the slate's candidates with these boosts.
+    /// Removes the candidates that take no part in a node's contest. Those that stay in the slate count as pinned.
+    pub(super) fn set_aside_pins(&mut self, length: usize) {
+        let in_own_slate = if self.is_own { length.min(self.candidates.len()) } else { 0 };
+        self.pinned = match self.is_own {
+            true => self.relevances().take(in_own_slate).filter(|relevance| !relevance.is_finite()).count(),
+            false => self.relevances().filter(|relevance| relevance.is_infinite()).count(),
+        };
+        self.candidates.retain(|candidate| candidate.relevance.is_finite());
+        // A huge relevance pins a track too.
+        let mut slate = Vec::from_iter(self.slate(length, []).into_iter().map(|at| self.candidates[at as usize]));
+        slate.sort_by(|one, other| other.relevance.total_cmp(&one.relevance));
+        let huge = &slate[..counted_from(slate.len(), |at| slate[at].relevance)];
+        self.candidates.retain(|candidate| huge.iter().all(|pin| pin.track != candidate.track));
+        self.pinned += huge.len();
+        if self.pinned >= length {
+            self.candidates.clear();
+            self.pinned = 0;
+        }
+    }
+
+    /// The positions of the slate's candidates with these boosts. An own slate has no boosts.
     pub(super) fn slate(&self, length: usize, boosts: impl IntoIterator<Item = Boost>) -> Vec<u32> {
+        let length = length.saturating_sub(self.pinned);
+        if self.is_own {
+            return (0..length.min(self.candidates.len()) as u32).collect();
+        }
         slate::best(self.relevances(), length, boosts)
+    }
+
+    /// The listener cost of a slate. In an own slate, a more relevant track makes up for no other exchange.
+    pub(super) fn cost(&self, organic: &[u32], tracks: &[u32]) -> f64 {
+        let relevance = |at: u32| self.candidates[at as usize].relevance;
+        let whole: f64 = organic.iter().copied().map(relevance).sum();
+        if !self.is_own || whole == 0.0 {
+            return slate::listener_cost(organic, tracks, relevance);
+        }
+        organic.iter().zip(tracks).map(|(out, into)| (relevance(*out) - relevance(*into)).max(0.0)).sum::<f64>() / whole
     }
 
     /// The lowest relevance in the slate without promotion.

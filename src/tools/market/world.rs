@@ -406,12 +406,12 @@ impl World {
 
     /// What callers tell the cluster about their slates.
     pub(super) fn slate_rule(&self) -> SlateRule {
-        let Options { slate_length, withholds_length, organic_depth, .. } = self.options;
+        let Options { slate_length, withholds_length, organic_depth, own_slates, .. } = self.options;
         let rule = |length: u32| SlateRule {
             length: length as usize,
             cutoff: 0.0,
             organic_depth: organic_depth as usize,
-            is_own: false,
+            is_own: own_slates,
         };
         slate_length.filter(|_| !withholds_length).map(rule).unwrap_or_default()
     }
@@ -437,8 +437,8 @@ impl World {
 
     /// Whether the optimum uses this request.
     pub(super) fn is_sampled(&self, request: &Request) -> bool {
-        // The optimum knows only campaigns with a budget.
-        if !self.carriers.is_empty() {
+        // The optimum knows only campaigns with a budget, and only sorted slates.
+        if !self.carriers.is_empty() || self.options.own_slates {
             return false;
         }
         let slates = (self.visits as f64 * mean_slates(&self.options)) as u64;
@@ -488,9 +488,9 @@ impl World {
         let fate = uniform(seed, row, FATE);
         let delay = uniform(seed, row, DELAY);
         let is_recorded = self.options.recording.is_some();
-        // A recording's chances already allow for the tracks that listeners do not reach.
+        let reached = self.options.reached;
         let (reports, unplayed, not_skipped) = match is_recorded {
-            true => (Reports::Complete, 0.0, f64::from(candidate.stream_chance)),
+            true => (Reports::Complete, 1.0 - reached, 1.0 - reached * (1.0 - f64::from(candidate.stream_chance))),
             false => (reports, NOT_USED + FORGOTTEN, 1.0 - self.skipped(candidate.track as usize)),
         };
         let (kind, stream_ms, delay_ms) = match reports {
@@ -552,8 +552,15 @@ impl World {
 
     /// The first request of a visit's part.
     fn request(&self, number: u64) -> Request {
-        let recorded = self.options.recording.as_ref().map(|recording| recording.requests[number as usize].clone());
-        let mut request = recorded.unwrap_or_else(|| self.generate(number));
+        let mut request = match &self.options.recording {
+            Some(recording) => {
+                let mut request = recording.requests[number as usize].clone();
+                request.is_own = self.options.own_slates;
+                request.set_aside_pins(self.slate_length());
+                request
+            }
+            None => self.generate(number),
+        };
         if is_scaled(request.listener) {
             request.candidates.iter_mut().for_each(|candidate| candidate.relevance *= self.options.listener_scale);
         }
@@ -589,7 +596,15 @@ impl World {
             .collect();
         candidates.sort_unstable_by_key(|candidate| candidate.track);
         candidates.dedup_by_key(|candidate| candidate.track);
-        Request { number, now_ms, listener: listener as usize, surface, market: *b"GB", candidates }
+        Request {
+            number,
+            now_ms,
+            listener: listener as usize,
+            surface,
+            market: *b"GB",
+            candidates,
+            ..Request::default()
+        }
     }
 }
 

@@ -5,4 +5,5 @@ mod caps;
 mod demo;
 mod fake_node;
 mod market;
+mod recording;
 mod replay;

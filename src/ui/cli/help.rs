@@ -70,7 +70,6 @@ const RARE_BY_COMMAND: [(&str, &[&str]); 2] = [
             "listener-scale",
             "time-zone",
             "ignore-column",
-            "map-column",
             "sheet",
         ],
     ),

@@ -171,11 +171,13 @@ impl<'a> Node<'a> {
         crate::value::decimal(self.raw.trim_matches('"')).ok()
     }
 
-    pub(super) fn is_list(self) -> bool {
+    /// Whether it is an array.
+    pub fn is_list(self) -> bool {
         self.raw.starts_with('[')
     }
 
-    pub(super) fn is_object(self) -> bool {
+    /// Whether it is an object.
+    pub fn is_object(self) -> bool {
         self.raw.starts_with('{')
     }
 

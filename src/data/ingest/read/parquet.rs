@@ -178,7 +178,9 @@ impl Chunk {
             Some(exponent) => Stored::Number(format!("{number}e{exponent}")),
         };
         let is_interval = self.column.converted_type() == ConvertedType::INTERVAL;
+        let is_uuid = matches!(self.column.logical_type_ref(), Some(LogicalType::Uuid));
         let bytes = |bytes: ByteArray| match bytes.data() {
+            uuid if is_uuid => Stored::Bytes(uuid_text(uuid).as_str().into()),
             // An interval has months, days and milliseconds.
             &[0, 0, 0, 0, a, b, c, d, e, f, g, h] if is_interval => {
                 let [days, ms] = [[a, b, c, d], [e, f, g, h]].map(|part| u64::from(u32::from_le_bytes(part)));
@@ -211,6 +213,12 @@ impl Chunk {
             }
         }
     }
+}
+
+/// A UUID in its usual form, with hyphens.
+fn uuid_text(bytes: &[u8]) -> String {
+    let part = |(at, byte): (usize, &u8)| format!("{}{byte:02x}", if matches!(at, 4 | 6 | 8 | 10) { "-" } else { "" });
+    bytes.iter().enumerate().map(part).collect()
 }
 
 /// Reads exactly `count` rows. A row has a value if its definition level is `present`.

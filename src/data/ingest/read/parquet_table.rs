@@ -7,6 +7,7 @@ use std::{
     path::Path,
 };
 
+use andante_files::table::Field;
 use parquet::{
     basic::{ConvertedType, LogicalType, TimeUnit, Type},
     file::metadata::{ParquetMetaData, ParquetMetaDataReader},
@@ -19,8 +20,8 @@ use super::{
     parquet::{Chunk, ROWS_AT_ONCE, Stored},
 };
 
-/// Takes the number of a row, counted from 1, and its cells. A cell has one text, or one for each entry of its list.
-type EachRow<'a> = &'a mut dyn FnMut(u64, Vec<Vec<String>>) -> Result<(), String>;
+/// Takes the number of a row, counted from 1, and its cells.
+type EachRow<'a> = &'a mut dyn FnMut(u64, Vec<Field>) -> Result<(), String>;
 
 /// An open Parquet file.
 pub struct ParquetTable {
@@ -64,7 +65,7 @@ impl ParquetTable {
                     let values = chunks.iter_mut().map(|chunk| chunk.next(count)).collect::<Result<Vec<_>, _>>()?;
                     for row in 0..count {
                         number += 1;
-                        each(number, values.iter().map(|column| texts(&column[row])).collect())
+                        each(number, values.iter().map(|column| field(&column[row])).collect())
                             .map_err(Unfinished::Unreadable)?;
                     }
                 }
@@ -91,10 +92,11 @@ fn time_exponent(column: &ColumnDescriptor) -> Option<i32> {
     }
 }
 
-fn texts(value: &Stored) -> Vec<String> {
+fn field(value: &Stored) -> Field {
+    let text = |value: &Stored| value.cell().text().unwrap_or_default().into_owned();
     match value {
-        Stored::List(entries) => entries.iter().flat_map(texts).collect(),
-        single => vec![single.cell().text().unwrap_or_default().into_owned()],
+        Stored::List(entries) => Field::List(entries.iter().map(text).collect()),
+        single => Field::One(text(single)),
     }
 }
 

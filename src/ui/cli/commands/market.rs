@@ -1,6 +1,7 @@
 //! `andante simulate`: many campaigns on the pacing code, offline or on a cluster.
 
 mod replay;
+mod requests;
 
 use std::{
     io::{Write, stdout},
@@ -13,7 +14,8 @@ use andante_files::value;
 use andante_tools::{
     backtest::KnownWeek,
     market::{
-        self, Allocation, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, Report, Reports, Resilience, Shocks, Situation,
+        self, Allocation, Contents, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, Report, Reports, Resilience, Shocks,
+        Situation,
     },
 };
 use andante_ui_shared::{
@@ -25,6 +27,10 @@ use andante_ui_shared::{
     time, typed,
 };
 use comfy_table::CellAlignment;
+use serde::Serialize;
+
+const MAPPING_HELP: &str = "Say what the columns with other names hold. They may be in the requests or in the campaigns' sheet, \
+                            such as \"user_id=listener,score=relevance,Spend=budget\"";
 
 /// Options of `andante simulate`.
 #[derive(Debug, clap::Args)]
@@ -36,6 +42,7 @@ use comfy_table::CellAlignment;
 // A report has a slate length and limits of its own.
 #[command(group = clap::ArgGroup::new("has_length").args(["slate_length", "report"]).multiple(true))]
 #[command(group = clap::ArgGroup::new("has_limit").args(["cost_limit", "report"]).multiple(true))]
+#[command(mut_arg("mapped", |option| option.value_parser(requests::mapping).help(MAPPING_HELP).long_help(None)))]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
     #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u64).range(2..=2_000))]
@@ -130,16 +137,20 @@ pub(crate) struct Args {
     /// Multiply the relevances of a tenth of the listeners by this factor, from 0.001 to 1,000.
     #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = value::decimal)]
     listener_scale: f64,
-    /// Play the ranked requests of this file instead of generated ones, or those of standard input for `-`. A table in CSV
-    /// or Parquet has a row for each candidate, with at_ms, listener, track_id and relevance. A JSON line has lists named
-    /// track_ids and relevances, as in the output of `andante feed decisions`.
+    /// Play the ranked requests of this file or folder instead of generated ones, or those of standard input for `-`. It
+    /// may be CSV, JSON lines or Parquet. A row has at_ms, listener, track_id and relevance, or lists named track_ids and
+    /// relevances, as in the output of `andante feed decisions`.
     #[arg(long, value_name = "FILE", value_parser = typed::path(),
         conflicts_with_all = ["days", "flight", "requests", "rescale", "reports", "disliked", "edits", "odd_input"])]
     replay: Option<PathBuf>,
-    /// Replay with the campaigns of this file, which `andante campaign import` could read. Their dates are stretched over
-    /// the time of the requests. Default: campaigns are drawn from the tracks of the requests.
+    /// Replay with the campaigns of this file, which `andante campaign import` could read. Each plays the part of its
+    /// flight that the requests cover, with that part of its budget. Default: campaigns are drawn from the tracks of the requests.
     #[arg(long, value_name = "FILE", value_parser = typed::path(), requires = "replay", conflicts_with_all = ["campaigns", "plays"])]
     campaign_file: Option<PathBuf>,
+    /// Take the first candidates of each request as your own slate, in the order of the file. By default, a slate has the
+    /// most relevant ones.
+    #[arg(long, requires_all = ["replay", "has_length"], conflicts_with_all = ["withhold_length", "slots", "situation"])]
+    own_slate: bool,
     /// Replay with the recommended set-up at several limits on listener cost, and write the results to this HTML file.
     /// Slates then have 10 tracks unless you give --slate-length.
     #[arg(long, value_name = "FILE", requires = "replay", conflicts_with_all = ["withhold_length", "slots"])]
@@ -155,6 +166,17 @@ pub(crate) struct Args {
     seed: u64,
     #[command(flatten)]
     pub(crate) common: Common,
+}
+
+/// The JSON of a simulation. Only a replay has the last two keys.
+#[derive(Serialize)]
+struct Printed<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    read: Option<&'a Contents>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    assumptions: Vec<String>,
 }
 
 fn plays(text: &str) -> Result<[u64; 2], String> {
@@ -208,6 +230,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         odd_input: args.odd_input,
         slate_length: args.slate_length,
         withholds_length: args.withhold_length,
+        own_slates: args.own_slate,
         organic_depth: args.organic_depth.unwrap_or(0),
         slates: args.slates,
         cost_limit: args.cost_limit,
@@ -229,6 +252,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         return replay::report(options, notes, path, output).await;
     }
     notes.iter().for_each(|note| output.note(format_args!("note: {note}")));
+    let recording = options.recording.clone();
     let report = if args.live {
         output.note(format_args!(
             "the flight lasts {}, and then the command waits for the last outcomes",
@@ -239,7 +263,10 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         replay::with_progress(options, 1, output, market::run).await?
     };
     if args.common.json {
-        writeln!(stdout(), "{}", serde_json::to_string(&report)?)?;
+        let read = recording.as_ref().map(|recording| recording.contents());
+        let moved = recording.as_ref().and_then(|recording| recording.moved_note());
+        let assumptions = moved.into_iter().chain(notes).collect();
+        writeln!(stdout(), "{}", serde_json::to_string(&Printed { report: &report, read, assumptions })?)?;
     } else {
         print(&report, &args)?;
     }

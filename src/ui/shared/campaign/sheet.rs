@@ -50,6 +50,9 @@ pub struct Reading {
     /// Say which settings the columns with other names hold, such as "Spend=budget,Label=owner".
     #[arg(long = "map-column", value_name = "HEADER=COLUMN,...", value_delimiter = ',', value_parser = mapping)]
     pub mapped: Vec<(String, String)>,
+    /// The mapped headers that another file has had, so that this one may lack them.
+    #[arg(skip)]
+    pub mapped_elsewhere: Vec<String>,
     /// The sheet of a workbook to read. Default: the first one. Charts and cover sheets are skipped.
     #[arg(long, value_name = "NAME")]
     pub sheet: Option<String>,

@@ -2,22 +2,31 @@
 
 use std::{
     fs::{self, File},
-    io::Cursor,
     path::Path,
     process::ExitCode,
     sync::atomic::Ordering,
     time::Duration,
 };
 
-use andante_files::text;
-use andante_ingest::ParquetTable;
-use andante_tools::market::{Options, RECORDING_BYTES_MAX, Recording, RequestTable, SHEET_CAMPAIGNS_MAX, Sweep};
-use andante_ui_shared::{campaign::file, failure::Failure, input::unread, look, output::Output, time};
+use andante_tools::market::{Options, Recording, SHEET_CAMPAIGNS_MAX, Sweep};
+use andante_ui_shared::{
+    campaign::{
+        file,
+        sheet::{self, Reading},
+    },
+    failure::Failure,
+    look,
+    output::Output,
+    time,
+};
 use anyhow::Context as _;
 use comfy_table::CellAlignment;
 use tokio::time::timeout;
 
-use super::Args;
+use super::{
+    Args,
+    requests::{self, wrong},
+};
 
 /// The largest sheet of campaigns.
 const SHEET_BYTES_MAX: u64 = 256 << 20;
@@ -25,49 +34,54 @@ const SHEET_BYTES_MAX: u64 = 256 << 20;
 const REDRAW: Duration = Duration::from_millis(200);
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
-/// Reads the requests and their campaigns. Also returns what it had to assume.
+/// Reads the requests and their campaigns, and says what it has read and moved. Also returns what it had to assume.
 pub(super) fn read(path: &Path, args: &Args) -> anyhow::Result<(Recording, Vec<String>)> {
-    let wrong = |path: &Path, why: String| Failure::usage(format!("{}: {why}", path.display()));
-    Output::new(args.common.json).note(format_args!("reading {}", path.display()));
-    let recording = match ParquetTable::open(path).map_err(|why| wrong(path, why))? {
-        Some(file) => read_parquet(&file),
-        None => match text::read(path, RECORDING_BYTES_MAX).map_err(unread)? {
-            text if text
-                .trim_start()
-                .starts_with(|first: char| first.is_alphanumeric() || "\",;_#".contains(first)) =>
-            {
-                RequestTable::read(Box::new(Cursor::new(text)), time::parse)
-            }
-            text => Recording::read(&text),
-        },
-    };
-    let mut recording = recording.map_err(|why| wrong(path, why))?;
+    let output = Output::new(args.common.json);
+    output.note(format_args!("reading {}", path.display()));
+    let (mut recording, mapped) = requests::read(path, &args.reading)?;
+    output.note(format_args!("read {}", recording.contents()));
     let mut notes = Vec::new();
     let length = args.slate_length.unwrap_or(if args.report.is_some() { Sweep::SLATE_LENGTH } else { 0 });
     if let short @ 1.. = recording.requests_without_choice(length) {
         notes.push(format!(
-            "Nothing can be promoted in {short} of {} requests, because all their candidates fit into a slate of {length}. \
-             The file must also have the candidates that were not played.",
+            "Nothing can be promoted in {short} of {} requests, because all their valid candidates fit into a slate of \
+             {length}. The file must also have the candidates that were not played.",
             recording.requests()
         ));
     }
+    let mut reading = args.reading.clone();
+    let is_setting = |column: &str| args.campaign_file.is_some() && sheet::mapping(&format!("x={column}")).is_ok();
+    if let Some((from, _)) = reading.mapped.iter().find(|(from, to)| !is_setting(to) && !mapped.contains(from)) {
+        return Err(wrong(path, format!("the requests have no column {from:?} to map")).into());
+    }
+    reading.mapped.retain(|(_, column)| is_setting(column));
+    reading.mapped_elsewhere = mapped;
     if let Some(path) = &args.campaign_file {
-        let mut sheet = Vec::new();
-        let findings = file::each(path, SHEET_BYTES_MAX, &args.reading, |given| {
-            // One campaign too many is enough for the error.
-            sheet.extend((sheet.len() <= SHEET_CAMPAIGNS_MAX).then_some((given.line, given.spec)));
-        })?;
-        notes.extend(findings.notes().iter().cloned());
-        notes.extend(recording.add_campaigns(sheet, time::command_ms()).map_err(|why| wrong(path, why))?);
+        notes.extend(add_campaigns(&mut recording, path, &reading)?);
+    }
+    if let Some(moved) = recording.moved_note() {
+        output.note(format_args!("note: {moved}"));
     }
     notes.extend(recording.assumptions());
     Ok((recording, notes))
 }
 
-fn read_parquet(file: &ParquetTable) -> Result<Recording, String> {
-    let mut table = RequestTable::new(&file.header(), time::parse)?;
-    file.read(&table.wanted(), &mut |row, cells| table.add(cells).map_err(|why| format!("row {row}, {why}")))?;
-    table.finish()
+/// Refuses a sheet with any campaign that an import would refuse. Returns notes on the sheet.
+fn add_campaigns(recording: &mut Recording, path: &Path, reading: &Reading) -> anyhow::Result<Vec<String>> {
+    let mut sheet = Vec::new();
+    let mut refusal = None;
+    let findings = file::each(path, SHEET_BYTES_MAX, reading, |given| {
+        if let Some(why) = given.refusal {
+            refusal.get_or_insert(format!("line {}, {}: {why}", given.line, given.spec.name));
+        }
+        // One campaign too many is enough for the error.
+        sheet.extend((sheet.len() <= SHEET_CAMPAIGNS_MAX).then_some((given.line, given.spec)));
+    })?;
+    if let Some(why) = refusal {
+        return Err(wrong(path, why).into());
+    }
+    let notes = recording.add_campaigns(sheet, time::command_ms()).map_err(|why| wrong(path, why))?;
+    Ok([findings.notes(), notes].concat())
 }
 
 /// Runs `play`, which plays the market this many times, and shows how far it is.
@@ -106,7 +120,7 @@ pub(super) async fn report(
     }
     // A mistake in the path must show before the replay, and must leave an earlier report as it is.
     File::options().create(true).append(true).open(path).with_context(unwritable)?;
-    let times = Sweep::limits(&options).len();
+    let times = Sweep::plays(&options);
     let mut sweep = with_progress(options, times, output, Sweep::play).await?;
     sweep.assumptions.extend(notes);
     fs::write(path, sweep.html()?).with_context(unwritable)?;
@@ -114,7 +128,8 @@ pub(super) async fn report(
         let mut table = look::table(Sweep::COLUMNS);
         table.add_rows(sweep.rows());
         table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
-        format!("{table}\nassumed  {}\nreport   {}", sweep.assumptions.join("\n         "), path.display())
+        let answer = sweep.answer.join("\n");
+        format!("{answer}\n{table}\nassumed  {}\nreport   {}", sweep.assumptions.join("\n         "), path.display())
     })?;
     Ok(if sweep.is_overspent() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

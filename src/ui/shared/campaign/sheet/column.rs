@@ -276,7 +276,9 @@ fn left_out(header: &[String], reading: &Reading) -> Result<Vec<String>, String>
 /// The columns of a header. A column that is neither known nor meant for remarks is refused, because a misspelt
 /// `markets` would otherwise promote in every country.
 pub(super) fn columns(header: &[String], reading: &Reading) -> Result<Vec<Column>, String> {
-    if let Some((from, _)) = reading.mapped.iter().find(|(from, _)| !header.contains(from)) {
+    if let Some((from, _)) =
+        reading.mapped.iter().find(|(from, _)| !header.contains(from) && !reading.mapped_elsewhere.contains(from))
+    {
         return Err(format!("the header has no column {from:?} to map. Its columns are {header:?}"));
     }
     let ignored = left_out(header, reading)?;
