@@ -4,6 +4,7 @@ mod commands;
 #[cfg(test)]
 mod examples;
 mod help;
+mod suggestions;
 mod units;
 #[cfg(test)]
 mod wording_tests;
@@ -119,9 +120,9 @@ enum Command {
     Server(server::Args),
     /// Manage access tokens, join tokens, the certificate authority and signing keys.
     Access(access::Args),
-    /// Run a simulated day of listening on a built-in cluster and write a report.
+    /// Play a simulated day, open a sandbox (--keep), or check your ranker under faults.
     ///
-    /// The demo plays a day of traffic at high speed through the gRPC API. Along the way it crashes a campaign's actor
+    /// The demo starts a cluster of its own. It plays a day of traffic at high speed through the gRPC API. Along the way it crashes a campaign's actor
     /// and a node. It exits with code 1 if one of its checks fails.
     Demo(demo::Args),
     /// Play a recorded trace against a running node and verify the billing.
@@ -141,7 +142,7 @@ enum Command {
     /// The command exits with code 1 if a budget was overspent. If the trace has no times (the column `index`, in
     /// seconds), its rows are spread like real listening, with less traffic at night.
     Backtest(backtest::Args),
-    /// Simulate many competing campaigns, without a cluster.
+    /// Replay your own requests (--replay) or simulate a market, without a cluster.
     ///
     /// Campaigns of all sizes compete for listeners, and some of them promote the same tracks. The report shows what
     /// they delivered, whether equal campaigns got equal shares, and how spend followed traffic from hour to hour. The
@@ -204,9 +205,10 @@ fn parse_as(command: clap::Command, args: impl IntoIterator<Item = OsString>) ->
 fn run(args: impl IntoIterator<Item = OsString>, commit: &'static str) -> ExitCode {
     let args = Vec::from_iter(args);
     // Building the grouped help takes about 40 ms, so it is built only to print help, the version or an error.
-    let (cli, wording) = match parse(args.clone()).or_else(|_| parse_as(command(commit), args)) {
+    let (cli, wording) = match parse(args.clone()).or_else(|_| parse_as(command(commit), args.clone())) {
         Ok(parsed) => parsed,
         Err(error) => {
+            let error = suggestions::instead_of(error, &args);
             // Help and version go to standard output, errors to standard error.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
