@@ -79,7 +79,7 @@ pub fn outside(value_ms: u64, min_ms: u64, max_ms: u64) -> String {
 pub fn actor(actor: &ActorStatus) -> String {
     let ActorStatus { shard, node_id, state, restarts, last_failure, last_failure_ms } = actor;
     let failures = match restarts {
-        0 => "no restarts".to_owned(),
+        0 => "no restarts on that node".to_owned(),
         _ => {
             format!("{}. It last failed at {}: {last_failure}", counted(*restarts, "restart"), moment(*last_failure_ms))
         }

@@ -34,6 +34,7 @@ fn the_showcase_is_set_up_and_each_thing_to_try_has_its_effect() {
 
     succeed(&mut pasted("crash an actor", "")).expect("writes");
     until_it_prints("campaign explain cassette-orchard --json", r#""restarts":1"#);
+    until_it_prints("cluster activity", "of a campaign crashed on node");
     let led_by_first = || printed("cluster shards --json").matches(r#""leader":1,"#).count();
     assert!(printed("cluster rebalance --dry-run").contains("balances leaderships"));
     succeed(&mut pasted("rebalance", "--wait")).expect("rebalances");

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use andante_base::words::counted;
 use anyhow::{Context, ensure};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -70,7 +71,7 @@ pub(super) async fn inject(
             found => break found,
         }
     };
-    progress.enter(format!("node {}, the leader of {shards} shards, crashed", victim + 1));
+    progress.enter(format!("node {}, the leader of {}, crashed", victim + 1, counted(shards as u64, "shard")));
     cluster.crash(victim).await?;
     until(NODE_START_AT).await;
     let started = Instant::now();

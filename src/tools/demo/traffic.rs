@@ -24,8 +24,8 @@ const CANDIDATES: (usize, usize) = (30, 50);
 const SLATE: usize = 15;
 /// Concurrent sessions.
 const SESSIONS: usize = 2_000;
-/// Prices of a delivery in micros: lowest and highest.
-const PRICES_MICROS: (u64, u64) = (500, 20_000);
+/// Prices of a delivery in cents: lowest and highest.
+const PRICES_CENTS: (u64, u64) = (5, 40);
 /// Share of a campaign's opportunities that its budget pays for: lowest and highest. Pacing has to choose.
 const BUDGET_SHARE: (f64, f64) = (0.15, 0.45);
 /// Spread of the logarithm of relevance.
@@ -204,8 +204,8 @@ fn make_campaigns(day: &str, rng: &mut StdRng, count: usize, catalogue: usize) -
                     tracks.push(track_id(day, track as u32));
                 }
             }
-            let (low, high) = PRICES_MICROS;
-            let price_micros = (low as f64 * (high as f64 / low as f64).powf(rng.random())) as u64;
+            let (low, high) = PRICES_CENTS;
+            let price_micros = (low as f64 * (high as f64 / low as f64).powf(rng.random())) as u64 * 10_000;
             let mut markets = Vec::new();
             if rng.random::<f64>() < SHARE_WITH_MARKETS {
                 markets.extend(profile::MARKETS[..5].iter().map(|(market, _)| (*market).to_owned()));

@@ -111,6 +111,7 @@ impl Recorder {
             terms: terms.collect_map(),
             disk_low: host.disk_low(),
             clock_untrusted,
+            actor_failures: self.metrics.actor_restarts.get(),
             directory,
             settings,
         };

@@ -33,6 +33,8 @@ pub struct View {
     pub disk_low: bool,
     /// Whether the node doubts its clock.
     pub clock_untrusted: bool,
+    /// How often a campaign's actor has failed on this node since its start.
+    pub actor_failures: u64,
 }
 
 /// Remembers the previous view. It ignores other serve-only nodes, whose coming and going would displace all other events.
@@ -123,6 +125,11 @@ fn own_changes(own: NodeId, now_ms: u64, before: &View, now: &View) -> Vec<Event
     let shards: Vec<u32> = taken.map(|(shard, _)| *shard).collect();
     if !shards.is_empty() {
         events.push(Event { shards, ..event(now_ms, Kind::Leader, own, String::new()) });
+    }
+    if let failures @ 1.. = now.actor_failures.saturating_sub(before.actor_failures) {
+        let actors =
+            if failures == 1 { "the actor of a campaign".to_owned() } else { format!("{failures} campaign actors") };
+        events.push(event(now_ms, Kind::Trouble, own, format!("{actors} crashed on node {own}")));
     }
     for (was, is, began, ended) in [
         (before.disk_low, now.disk_low, "has a nearly full disk", "has enough disk space again"),

@@ -42,6 +42,7 @@ impl Member {
             terms: BTreeMap::new(),
             disk_low: false,
             clock_untrusted: false,
+            actor_failures: 0,
         };
         let now_ms = own.started_ms;
         Self { recording: Recording::begin(own, stored, now_ms * 250), metrics: Metrics::new(), view, now_ms }

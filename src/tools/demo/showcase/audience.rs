@@ -27,9 +27,9 @@ const FIND_CHANCE: f64 = 0.1;
 /// The campaigns that have a track among the candidates of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Demand {
-    /// All campaigns.
+    /// The opt-ins and the campaigns with a history.
     Regular,
-    /// Only the campaign that starts at the present.
+    /// Only the campaign that has just started.
     ReleaseDay,
 }
 
@@ -63,11 +63,18 @@ impl Audience {
     }
 
     fn request(demand: Demand, rng: &mut StdRng) -> RankRequest {
-        let releases =
-            RELEASES.iter().filter(|release| demand == Demand::Regular || release.twist == Twist::ReleaseDay);
-        let mut tracks: Vec<String> = releases.filter_map(|release| release.tracks().choose(rng)).collect();
+        let mut tracks = Vec::new();
+        for release in &RELEASES {
+            match (demand, release.twist) {
+                (Demand::ReleaseDay, Twist::ReleaseDay) => tracks.extend(release.tracks()),
+                (Demand::ReleaseDay, _) | (_, Twist::ReleaseDay) => {}
+                (Demand::Regular, _) => tracks.extend(release.tracks().choose(rng)),
+            }
+        }
         let opted_in = ACTS.iter().flat_map(|(_, titles)| titles.iter().map(|title| slug(title)));
-        tracks.extend(opted_in.sample(rng, OTHER_CANDIDATES.0));
+        if demand == Demand::Regular {
+            tracks.extend(opted_in.sample(rng, OTHER_CANDIDATES.0));
+        }
         tracks.extend((0..OTHER_CANDIDATES.1).map(|i| format!("catalogue-{i}")));
         let listener = format!("listener-{}", rng.random_range(0..LISTENERS));
         let surface = traffic::surface(rng);

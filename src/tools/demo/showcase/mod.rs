@@ -22,6 +22,7 @@ use andante_base::settings::Settings;
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use andante_cluster::env::{Clock as _, Env};
 use andante_macros::boxed;
+use andante_status::activity::PERIOD_MS;
 use anyhow::ensure;
 use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
@@ -54,6 +55,17 @@ const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
 /// The campaigns with a history are in a live request at this interval, which is as often as before. It is less than a
 /// minute, so that they never count as being without traffic. The other live requests are for the release of the day.
 const REGULAR_EVERY: Duration = Duration::from_millis(HOUR_MS / (ROUNDS_PER_HOUR * ROUND_REQUESTS));
+/// The release of the day has had dense traffic for this long, which fills the charts of the last hour.
+const RELEASED_AGO_MS: u64 = 600_000;
+/// The history pauses for the rest of that hour, so that its sparse rounds stay out of those charts.
+const PAUSED_AGO_MS: u64 = HOUR_MS + 60_000;
+/// The clock's jumps in those minutes.
+const SHORT_JUMP_MS: u64 = 6_000;
+/// This share of the live traffic has come only since the release. Growing traffic gives the campaign a small lead, so that
+/// chance does not put it behind its plan.
+const GROWTH: f64 = 0.7;
+/// A node takes a sample for the charts each second.
+const SAMPLED_WITHIN: Duration = Duration::from_millis(1_050);
 /// The release of the day gets traffic for this long before the cluster is shown, so that its checklist has figures.
 const WARM_UP: Duration = Duration::from_secs(4);
 /// Nothing here is urgent, so a slow machine gets time.
@@ -138,9 +150,11 @@ impl Showcase {
         for release in &RELEASES {
             self.change(release).await?;
         }
-        self.play_until(0, progress).await;
-        progress.enter("starting the live traffic");
+        self.play_until(PAUSED_AGO_MS, progress).await;
         self.unbalance().await?;
+        progress.enter("playing the last minutes");
+        self.play_last_minutes().await;
+        progress.enter("starting the live traffic");
         let _always_elapses = timeout(WARM_UP, self.traffic.play()).await;
         Ok(())
     }
@@ -196,9 +210,30 @@ impl Showcase {
     async fn play_until(&mut self, lag_ms: u64, progress: &Progress) {
         while self.clock.lag_ms() > lag_ms {
             progress.enter(format!("playing the history, {} hours remain", self.clock.lag_ms() / HOUR_MS));
-            self.clock.jump(HOUR_MS / ROUNDS_PER_HOUR);
+            self.clock.jump((HOUR_MS / ROUNDS_PER_HOUR).min(self.clock.lag_ms() - lag_ms));
             sleep(Duration::from_millis(TICK_MS)).await;
             self.traffic.send(ROUND_REQUESTS, Demand::Regular).await;
+        }
+    }
+
+    /// Plays the time since the release of the day, whose traffic grows to that of the present.
+    async fn play_last_minutes(&mut self) {
+        self.clock.jump(self.clock.lag_ms().saturating_sub(RELEASED_AGO_MS));
+        let live_requests = LIVE.0 * SHORT_JUMP_MS / LIVE.1.as_millis() as u64;
+        while self.clock.lag_ms() > 0 {
+            // The other campaigns get the requests that they have missed in this hour.
+            self.traffic
+                .send(ROUNDS_PER_HOUR * ROUND_REQUESTS * PERIOD_MS / RELEASED_AGO_MS + 1, Demand::Regular)
+                .await;
+            // The clock rests shortly before each period of the charts ends, until every node has taken its sample.
+            let rest_ms = (self.clock.now_ms() + SHORT_JUMP_MS).next_multiple_of(PERIOD_MS) - SHORT_JUMP_MS / 2;
+            while self.clock.now_ms() < rest_ms && self.clock.lag_ms() > 0 {
+                self.clock.jump(SHORT_JUMP_MS.min(rest_ms.saturating_sub(self.clock.now_ms())));
+                sleep(Duration::from_millis(TICK_MS)).await;
+                let grown = 1.0 - GROWTH * self.clock.lag_ms() as f64 / RELEASED_AGO_MS as f64;
+                self.traffic.send((grown * live_requests as f64) as u64, Demand::ReleaseDay).await;
+            }
+            sleep(SAMPLED_WITHIN).await;
         }
     }
 

@@ -3,7 +3,7 @@
 use andante_api::v1::{CampaignSpec, OwnerTerms, SetTermsRequest};
 use andante_client::{CallError, Client};
 
-use super::{DAY_MS, HOUR_MS};
+use super::{DAY_MS, HOUR_MS, RELEASED_AGO_MS};
 
 /// What makes a campaign differ from the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) enum Twist {
     Paused,
     /// It starts in two days.
     Upcoming,
-    /// It starts at the present, with a short flight.
+    /// It has just started, with a short flight and a budget that the live traffic spends visibly.
     ReleaseDay,
 }
 
@@ -69,12 +69,12 @@ pub(super) const RELEASES: [Release; 14] = [
     release((KETTLE, "Ferry to Tuesday"), &["Return Ticket", "Upper Deck"], (10, 45, 11), Twist::Paused),
     release((TRAM, "Neon Allotment"), &["Night Harvest", "Glasshouse", "Seed Money"], (14, 100, 3), Twist::None),
     release((TRAM, "Polite Avalanche"), &["After You", "Soft Landing", "Snow Line"], (8, 70, 6), Twist::HighFloor),
-    release((TRAM, "Umbrella Parliament"), &["Motion Carried", "Drizzle"], (12, 8, 9), Twist::Narrow),
+    release((TRAM, "Umbrella Parliament"), &["Motion Carried", "Drizzle"], (12, 45, 9), Twist::Narrow),
     release((TRAM, "The Spare Lighthouses"), &["Second Beam", "Fog Signal"], (10, 65, 14), Twist::Upcoming),
-    release((TRAM, "Cassette Orchard"), &["Side B Blossom", "Windfall", "Rewind"], (3, 400, 1), Twist::ReleaseDay),
+    release((TRAM, "Cassette Orchard"), &["Side B Blossom", "Windfall", "Rewind"], (8, 30_000, 1), Twist::ReleaseDay),
     release((MOSS, "Porcelain Tractor"), &["Handle with Care", "Furrow"], (10, 60, 4), Twist::None),
     release((MOSS, "Accordion Weather"), &["Squeeze of Sun", "Isobars", "Cold Front"], (8, 75, 8), Twist::None),
-    release((MOSS, "Moth Radio Choir"), &["Porch Light", "Long Wave"], (12, 40, 2), Twist::None),
+    release((MOSS, "Moth Radio Choir"), &["Porch Light", "Long Wave"], (12, 70, 6), Twist::None),
     release((MOSS, "Submarine Picnic"), &["Wet Sandwiches", "Periscope"], (6, 50, 12), Twist::Blocked),
     release((EDITORS, "Gravel Ballet"), &["First Position", "Driveway Waltz"], (0, 55, 5), Twist::Goal),
 ];
@@ -106,7 +106,7 @@ impl Release {
     pub(super) fn spec(&self, first_ms: u64, present_ms: u64) -> CampaignSpec {
         let start_ms = match self.twist {
             Twist::Upcoming => present_ms + 2 * DAY_MS,
-            Twist::ReleaseDay => present_ms,
+            Twist::ReleaseDay => first_ms.max(present_ms - RELEASED_AGO_MS),
             _ => first_ms,
         };
         let end_ms = (present_ms + self.days_left * DAY_MS).next_multiple_of(HOUR_MS);
@@ -130,7 +130,7 @@ impl Release {
         match self.twist {
             Twist::Narrow => {
                 spec.surfaces = vec!["radio".into()];
-                spec.markets = ["GB", "DE", "NO", "FI", "SE", "NL", "PL"].map(String::from).into();
+                spec.markets = ["US", "GB", "DE", "NO", "FI", "SE", "NL", "PL"].map(String::from).into();
             }
             Twist::Goal => spec.goal_plays = plays,
             Twist::None | Twist::HighFloor | Twist::Blocked | Twist::Paused | Twist::Upcoming | Twist::ReleaseDay => {}

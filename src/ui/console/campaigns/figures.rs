@@ -1,13 +1,13 @@
 //! The key figures at the top of a page. A figure that is an estimate says so.
 
-use andante_api::v1::{Audience, BillableKind, Campaign, CampaignSpec, GetLiftResponse};
+use andante_api::v1::{Audience, BillableKind, Campaign, CampaignSpec, GetLiftResponse, LiftEstimate};
 use andante_ui_shared::{
     audience,
     campaign::list::progress,
     look::{counted, of_plan},
 };
 
-use crate::{chart::Unit, text::count};
+use crate::{amounts::Amounts, chart::Unit, text::count};
 
 /// A title, a value and a remark.
 pub(crate) type Figure = (&'static str, String, String);
@@ -42,11 +42,53 @@ pub(super) fn reach([streams, skips, saves]: [u64; 3], audience: Option<Audience
     ]
 }
 
+/// The estimate of a lift, if there were streams to measure.
+fn estimate(lift: &GetLiftResponse) -> Option<&LiftEstimate> {
+    let has_streams = [lift.promoted, lift.held_out].iter().flatten().any(|group| group.streams > 0);
+    lift.estimate.as_ref().filter(|_| has_streams)
+}
+
+/// An owner's lift as a headline and an explanation. A price is named only if promotion has clearly added streams.
+pub(super) fn lift_in_words(lift: &GetLiftResponse) -> (String, String) {
+    let Some(estimate) = estimate(lift) else {
+        let why = "There are too few plays to tell how many streams promotion has added.";
+        return ("The extra streams are not known yet".to_owned(), why.to_owned());
+    };
+    let signed = |number: f64| format!("{}{}", if number < 0.0 { "−" } else { "" }, count(number.abs() as u64));
+    let low = estimate.additional_streams_low;
+    let range = format!(
+        "The true number is likely {} to {}.",
+        signed(low.floor()),
+        signed(estimate.additional_streams_high.ceil())
+    );
+    let explanation = format!(
+        "This estimate covers all campaigns so far. It compares listeners who got the promotion with listeners who \
+         did not. {range}"
+    );
+    if low <= 0.0 {
+        return ("No extra streams can be shown yet".to_owned(), explanation);
+    }
+    let streams = format!("{} extra streams", signed(estimate.additional_streams.round()));
+    let price = estimate.price_micros.filter(|micros| *micros > 0.0).map(|micros| price(micros, &lift.currency));
+    let headline = match (price, estimate.paid_streams) {
+        (None, _) => streams,
+        (Some(price), None) => format!("{streams}, at {price} each"),
+        (Some(price), Some(paid)) => format!("{streams}, of which {} were paid, at {price} each", signed(paid.round())),
+    };
+    (headline, explanation)
+}
+
+/// An estimated price, to at least two significant digits.
+fn price(micros: f64, currency: &str) -> String {
+    let step = 10f64.powi(micros.log10() as i32 - 1).clamp(1.0, 10_000.0);
+    let rounded = ((micros / step).round() * step) as u64;
+    Amounts::new(currency, [rounded]).show_exactly(rounded.cast_signed())
+}
+
 /// The streams that promotion has added. `lift` is `None` if it could not be read.
 pub(super) fn lift(title: &'static str, lift: Option<&GetLiftResponse>) -> Figure {
     let Some(lift) = lift else { return (title, UNKNOWN.into(), String::new()) };
-    let has_streams = [lift.promoted, lift.held_out].iter().flatten().any(|group| group.streams > 0);
-    let Some(estimate) = lift.estimate.as_ref().filter(|_| has_streams) else {
+    let Some(estimate) = estimate(lift) else {
         let is_measured = lift.campaigns + lift.campaigns_left_out > 0;
         let why = if is_measured { "there are too few plays to tell" } else { "nothing has been measured yet" };
         return (title, UNKNOWN.into(), why.into());
@@ -79,9 +121,31 @@ pub(super) fn delivery(campaign: &Campaign, spec: &CampaignSpec, unit: Unit) -> 
 
 #[cfg(test)]
 mod tests {
-    use andante_api::v1::{LiftEstimate, LiftGroup};
+    use andante_api::v1::LiftGroup;
 
     use super::*;
+
+    #[test]
+    fn an_owner_reads_the_extra_streams_and_their_price_only_if_they_are_clear() {
+        for (low, price_micros, paid_streams, expected) in [
+            (844.0, Some(110_450.0), None, "932 extra streams, at 0.11 EUR each"),
+            (844.0, Some(4_237.0), Some(500.0), "932 extra streams, of which 500 were paid, at 0.0042 EUR each"),
+            (844.0, None, None, "932 extra streams"),
+            (-3.0, Some(110_450.0), None, "No extra streams can be shown yet"),
+        ] {
+            let estimate = LiftEstimate {
+                additional_streams: 932.2,
+                additional_streams_low: low,
+                price_micros,
+                paid_streams,
+                ..Default::default()
+            };
+            let promoted = Some(LiftGroup { placements: 2_000, streams: 1_012 });
+            let lift =
+                GetLiftResponse { currency: "EUR".into(), promoted, estimate: Some(estimate), ..Default::default() };
+            assert_eq!(lift_in_words(&lift).0.replace('\u{a0}', " "), expected);
+        }
+    }
 
     #[test]
     fn a_lift_is_an_estimate_with_its_range_and_never_a_false_zero() {

@@ -4,14 +4,17 @@ use andante_api::v1::{
     CampaignOrder, CampaignPhase, GetClusterStatusResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
     Role, SetupItem,
 };
-use andante_ui_shared::report::{Report, due_micros};
+use andante_ui_shared::{
+    look::percent,
+    report::{Report, due_micros},
+};
 use askama::Template;
 use axum::http::StatusCode;
 use serde::Serialize;
 
 use super::{
     PART_MAX, dates,
-    figures::Figure,
+    figures::{Figure, unbroken},
     listed::{Attention, Listed, Table},
     owner,
     period::{self, PeriodForm},
@@ -97,12 +100,13 @@ pub(super) async fn show(visit: Visit) -> Answer {
     missing.extend(running.iter().chain(&attention).find_map(|listed| listed.missing(&visit)));
     let data = Data { attention, running, missing, setup, days, cluster };
     let currency = &visit.info.currency;
-    let panels =
-        |days: &Report| [spend::spent_by_day(days, Unit::Money(currency)), spend::plays_by_day(days, "Not billed")];
+    let panels = |days: &Report| {
+        [spend::spent_by_day(days, Unit::Money(currency)), spend::plays_by_day(days, "Opt-ins and goals")]
+    };
     let page = Page {
         form: PeriodForm::new("/overview", &visit, refusal.as_ref()),
         period: data.days.as_ref().map(|days| dates::of_report(&days.summary)).unwrap_or_default(),
-        results: data.days.iter().flat_map(results).collect(),
+        results: data.days.iter().flat_map(results).chain(data.cluster.as_ref().and_then(listener_cost)).collect(),
         panels: data.days.iter().flat_map(panels).flatten().collect(),
         service: data.cluster.as_ref().map(|status| (Notices::new(status), Funnels::new(status))),
         may_edit: visit.may(Role::Campaign),
@@ -115,6 +119,16 @@ pub(super) async fn show(visit: Visit) -> Answer {
         running: data.running.as_ref().map(|listed| listed.table(&visit, "")),
     };
     Ok(page.form.finish(visit.show(Section::Overview, "Overview", &page, &data)))
+}
+
+/// The current listener cost of the surface that has the highest one.
+fn listener_cost(status: &GetClusterStatusResponse) -> Option<Figure> {
+    let measured = status.listener_costs.iter().filter(|surface| surface.slates > 0.0);
+    let highest = measured.max_by(|one, other| one.cost.total_cmp(&other.cost))?;
+    let limit =
+        if highest.limit > 0.0 { format!("a limit of {}", percent::<2>(highest.limit)) } else { "no limit".to_owned() };
+    let remark = format!("on {}, which is the highest and has {limit}", highest.surface);
+    Some(("Listener cost now", unbroken(&percent::<2>(highest.cost)), unbroken(&remark)))
 }
 
 fn results(days: &Report) -> [Figure; 3] {

@@ -83,8 +83,8 @@ struct Page<'a> {
     ranked: Option<results::Table>,
     /// What stands in for them if the period has none.
     campaigns: Option<listed::Table>,
-    /// The lift and the streams among which it was measured. It is not known by period.
-    lift: Option<(Figure, String)>,
+    /// The headline and the explanation of the lift. It is not known by period.
+    lift: Option<(String, String)>,
 }
 
 /// The best tracks or artists.
@@ -153,8 +153,7 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
             panels: data.days.iter().flat_map(panels).flatten().collect(),
             campaigns: data.list.as_ref().filter(|_| ranked.is_none()).map(|list| list.table(&visit, &name)),
             ranked,
-            lift: measured
-                .map(|lift| (figures::lift("Lift", Some(lift)), count(lift.promoted.unwrap_or_default().streams))),
+            lift: measured.map(figures::lift_in_words),
         };
         page.form.finish(visit.show(owner_section(&visit, Section::Overview), &name, &page, &data))
     })

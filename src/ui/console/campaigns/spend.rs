@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use andante_api::v1::{Campaign, ReportFigures, ReportRow};
-use andante_base::calendar;
 use andante_campaign::{limits::HISTORY_HOURS, traffic::HOUR_MS};
 use andante_ui_shared::{campaign::list::progress, look::of_plan, report::Report};
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
@@ -18,6 +17,8 @@ use crate::{
 const WHOLE_FLIGHT_FROM: f64 = 0.2;
 /// The chart by hour covers at least this long, so that the first bars are not too wide.
 const HOURS_MIN_MS: u64 = 12 * HOUR_MS;
+/// The same for a chart by day.
+const DAYS_MIN_MS: u64 = 4 * 24 * HOUR_MS;
 
 /// One day or hour.
 pub(super) struct Period {
@@ -168,7 +169,7 @@ impl Flight<'_> {
 pub(super) fn spent_by_day(report: &Report, unit: Unit) -> Option<Panel> {
     let mut days = periods(&report.rows, &TimeZone::UTC, unit);
     days.retain(|day| day.delivered > 0 || day.planned > 0);
-    let times_ms = shown_ms(report, days.first()?.times_ms.start..days.last()?.times_ms.end);
+    let times_ms = shown_ms(report).filter(|_| !days.is_empty())?;
     Some(bars(&Frame { times_ms, zone: &TimeZone::UTC, unit, is_daily: true }, "by day", "Day", &days))
 }
 
@@ -180,7 +181,7 @@ pub(super) fn plays_by_day(report: &Report, free_title: &'static str) -> Option<
     };
     let days: Vec<(String, Range<u64>, [u64; 2])> =
         report.rows.iter().filter_map(day).filter(|day| day.2 != [0, 0]).collect();
-    let times_ms = shown_ms(report, days.first()?.1.start..days.last()?.1.end);
+    let times_ms = shown_ms(report).filter(|_| !days.is_empty())?;
     let sums = [0, 1].map(|kind| days.iter().map(|day| day.2[kind]).fold(0, u64::saturating_add));
     let series = |(kind, title, class): (usize, &'static str, &'static str)| {
         let half = |day: &Range<u64>| match (sums.contains(&0), kind) {
@@ -206,13 +207,13 @@ pub(super) fn plays_by_day(report: &Report, free_title: &'static str) -> Option<
     })
 }
 
-/// The time that a chart of a report's days covers. The campaigns of an owner may have different time zones, so only the
-/// dates matter. A long period is narrowed to its days with figures, because their bars would be too thin.
-fn shown_ms(Report { summary, .. }: &Report, used_ms: Range<u64>) -> Range<u64> {
-    let zone = &TimeZone::UTC;
-    let asked = day_ms(&summary.first_day, zone).zip(day_ms(&summary.last_day, zone));
-    let is_short = |times_ms: &Range<u64>| calendar::day_at(zone, times_ms.end.saturating_sub(times_ms.start)) <= 93;
-    asked.map(|(first, last)| first.start..last.end).filter(is_short).unwrap_or(used_ms)
+/// The time that a chart of a report's days covers, which is that of its days with figures. The campaigns of an owner may have
+/// different time zones, so only the dates matter.
+fn shown_ms(report: &Report) -> Option<Range<u64>> {
+    let mut days = report.rows.iter().filter_map(|row| day_ms(&row.key, &TimeZone::UTC));
+    let first = days.next()?;
+    let end_ms = days.next_back().map_or(first.end, |last| last.end);
+    Some(first.start..end_ms.max(first.start + DAYS_MIN_MS))
 }
 
 fn bars(frame: &Frame, what: &str, period: &'static str, periods: &[Period]) -> Panel {
@@ -258,6 +259,7 @@ fn panel(title: String, chart: Chart, period: &'static str, unit: Unit, periods:
 #[cfg(test)]
 mod tests {
     use andante_api::v1::{CampaignSpec, Ledger};
+    use andante_base::calendar;
 
     use super::*;
 
