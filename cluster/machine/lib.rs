@@ -1,14 +1,12 @@
 //! The state machine that a shard replicates ([`Machine`]) with its records, and the ids of nodes, groups and shards.
 //!
 //! This crate is pure: values and traits, without files, clocks or threads. An implementation of a machine needs nothing
-//! else. The seeded bugs ([`mutants`]) are here because machines contain some of them, and [`sort`] because nearly
-//! every crate depends on this one.
+//! else. The seeded bugs ([`mutants`]) are here because machines contain some of them.
 
 pub mod ids;
 mod machine;
 pub mod mutants;
 mod record;
-pub mod sort;
 
 pub use ids::{BUCKETS, GroupId, NodeId, ShardId, bucket_of};
 pub use machine::{Machine, MachineError};

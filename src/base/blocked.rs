@@ -15,7 +15,6 @@ use andante_cluster::{
     directory::{Directory, MAX_SETTING_BYTES},
     host::{Host, SettingError},
 };
-use andante_machine::sort::SharedSort as _;
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -254,7 +253,7 @@ impl Blocked {
 /// All blocks and suspensions in a directory, sorted by track and owner.
 pub fn blocked_tracks_of(directory: &Directory) -> Vec<BlockedTrack> {
     let mut tracks: Vec<BlockedTrack> = (0..=LAST_PART).flat_map(|number| part(directory, number)).collect();
-    tracks.shared_sort_by(|one, other| (&one.track_id, &one.owner).cmp(&(&other.track_id, &other.owner)));
+    tracks.sort_by(|one, other| (&one.track_id, &one.owner).cmp(&(&other.track_id, &other.owner)));
     tracks
 }
 

@@ -11,7 +11,6 @@ use andante_cluster::{
     directory::{Directory, MAX_SETTING_BYTES},
     host::{Host, SettingError},
 };
-use andante_machine::sort::SharedSort as _;
 use futures::future::try_join_all;
 use prost::Message as _;
 use tokio::time::Instant;
@@ -182,7 +181,7 @@ fn part_with(directory: &Directory, number: usize, changed: &[OwnerRecord]) -> R
     records.retain(|record| changed.iter().all(|new| new.name != record.name));
     let is_empty = |record: &OwnerRecord| *record == OwnerRecord { name: record.name.clone(), ..Default::default() };
     records.extend(changed.iter().filter(|record| !is_empty(record)).cloned());
-    records.shared_sort_by(|one, other| one.name.cmp(&other.name));
+    records.sort_by(|one, other| one.name.cmp(&other.name));
     let mut part = OwnerRecords { records };
     if part.encoded_len() > MAX_SETTING_BYTES {
         part.records = needed(part.records);

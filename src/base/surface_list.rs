@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use andante_campaign::limits::SURFACES_MAX;
 use andante_cluster::directory::Directory;
-use andante_machine::sort::SharedSort as _;
 use parking_lot::Mutex;
 use prost::Message as _;
 
@@ -68,7 +67,7 @@ impl SurfaceList {
     /// an id into the name makes many new ones.
     pub fn in_use(&self, today: u32) -> Vec<String> {
         let mut slots: Vec<usize> = (0..self.names.len()).filter(|slot| self.free_from_day(*slot) > today).collect();
-        slots.shared_sort_by_key(|slot| self.first_days.get(*slot).copied());
+        slots.sort_by_key(|slot| self.first_days.get(*slot).copied());
         let mut names: Vec<String> = slots.iter().take(SURFACES_MAX).map(|slot| self.names[*slot].clone()).collect();
         names.sort_unstable();
         names

@@ -28,7 +28,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import numpy as np
-from delivery import BATCHES, cluster
+from nodes import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
 

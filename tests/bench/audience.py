@@ -20,7 +20,7 @@ from collections import Counter, defaultdict
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
-from delivery import SCORE_DEADLINE_S, START_PATIENCE_S, cluster
+from nodes import SCORE_DEADLINE_S, START_PATIENCE_S, cluster
 
 from andante import AsyncClient, TransientError, last_report, saved
 from andante.v1.outcome_pb2 import OutcomeEvent

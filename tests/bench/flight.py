@@ -32,7 +32,7 @@ from allocation import (
     set_limit,
     show,
 )
-from delivery import BATCHES, cluster
+from nodes import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
 

@@ -24,7 +24,7 @@ from urllib.request import urlopen
 import grpc
 import numpy as np
 from allocation import PATIENCE_S, Service, each, run_measurement, set_limit, show
-from delivery import BATCHES, cluster
+from nodes import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender
 

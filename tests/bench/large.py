@@ -29,7 +29,7 @@ from pathlib import Path
 
 import numpy as np
 from allocation import PRICE, missed, set_limit, show
-from delivery import cluster
+from nodes import cluster
 from register import write_tracks
 from scale import read_metrics
 from soak import cpu_s, node

@@ -19,7 +19,7 @@ from datetime import timedelta
 import numpy as np
 from allocation import LIMIT, PRICE, TRACKS_PER_ARTIST, each, flight_parser, run_measurement, set_limit, show
 from artists import ARTISTS, artist, best_of_each
-from delivery import BATCHES, cluster
+from nodes import BATCHES, cluster
 from recommender import SLATE_LENGTH, Recommender, Requests
 
 from andante import AsyncClient, AsyncOutcomeBatcher, last_report

@@ -20,7 +20,7 @@ from typing import Any
 
 import numpy as np
 from allocation import PATIENCE_S, Service, each, flight_parser, run_measurement, show
-from delivery import BATCHES, cluster
+from nodes import BATCHES, cluster
 from recommender import SLATE_LENGTH, Recommender, Requests
 
 from andante import AsyncClient, AsyncOutcomeBatcher

@@ -24,7 +24,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import numpy as np
 from allocation import PRICE, each, run_measurement, show
-from delivery import BATCHES, cluster
+from nodes import BATCHES, cluster
 from scipy.optimize import nnls
 
 from andante import AsyncClient, AsyncOutcomeBatcher, History, last_report

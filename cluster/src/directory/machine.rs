@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use andante_machine::sort::CollectMap as _;
 use bytes::Bytes;
 use prost::Message;
 use tokio::sync::watch;
@@ -75,7 +74,7 @@ impl DirectoryMachine {
         state.buckets =
             (0..u32::from(BUCKETS)).map(|bucket| (bucket * shard_count / u32::from(BUCKETS)) as u16).collect();
         let here = Replicas::formed_on(node.node_id);
-        state.replicas = (0..shard_count).map(|shard| (ShardId(shard), here.clone())).collect_map();
+        state.replicas = (0..shard_count).map(|shard| (ShardId(shard), here.clone())).collect();
         let proto::NodeRecord { node_id, address, feature_level, join_nonce, zone, cordon, .. } = node;
         let feature_level = feature_level.max(1);
         state.nodes.insert(node_id, NodeInfo { address, feature_level, join_nonce, zone, cordon });

@@ -5,8 +5,6 @@ use std::{
     sync::Arc,
 };
 
-use andante_machine::sort::CollectMap as _;
-
 use super::state::{Directory, same_nodes};
 pub use crate::proto::{
     Cordon, OperationKind, OperationRecord as Operation, OperationState, OperationStep, OtherNode, StepState,
@@ -72,7 +70,7 @@ impl Operation {
 
     /// Whether the last step of each shard is done: failed ones before it were planned anew.
     pub fn is_made(&self) -> bool {
-        let last: BTreeMap<u32, StepState> = self.steps.iter().map(|step| (step.shard, step.state())).collect_map();
+        let last: BTreeMap<u32, StepState> = self.steps.iter().map(|step| (step.shard, step.state())).collect();
         last.values().all(|state| *state == StepState::Done)
     }
 
@@ -160,7 +158,7 @@ impl Directory {
             let steps = operation.steps.iter().filter(|step| step.is_under_way() && !step.is_about_directory());
             steps.map(|step| (ShardId(step.shard), operation.bytes_per_second))
         });
-        shards.collect_map()
+        shards.collect()
     }
 
     /// The nodes that are being removed from the cluster, and give their votes for the directory away. One that answers

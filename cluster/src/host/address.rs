@@ -11,7 +11,6 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use andante_machine::sort::CollectMap as _;
 use futures::future::{join, join_all};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, transport::Channel};
@@ -59,7 +58,7 @@ pub(super) fn take_addresses(shared: &Shared, directory: &Directory) {
     // directory's log is replicated from its beginning.
     let newest = directory.cluster.as_ref().map_or(0, |cluster| cluster.last_node_id);
     if directory.member(shared.node_id).is_some() {
-        let addresses = directory.members().map(|(id, node)| (*id, node.address.clone())).collect_map();
+        let addresses = directory.members().map(|(id, node)| (*id, node.address.clone())).collect();
         shared.peers.set_addresses(addresses, newest);
         shared.peers.set_serve_only(|node| directory.serve_only.contains_key(&node));
     } else if directory.has_forgotten(shared.node_id) && shared.serve_only {

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use andante_machine::sort::CollectMap as _;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -114,5 +113,5 @@ fn loads_of_working_shards(reports: &[NodeReport]) -> Loads {
             .all(|follower| follower.heard_ms_ago <= HEARD_WITHIN_MS && follower.matched + VOTER_LAG >= group.last_log);
         Some((GroupId(group.group).shard()?, load_of(led.load.filter(|_| works)?)))
     };
-    reports.iter().flat_map(|report| &report.groups).filter_map(load).collect_map()
+    reports.iter().flat_map(|report| &report.groups).filter_map(load).collect()
 }

@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use andante_machine::sort::CollectMap as _;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -208,18 +207,18 @@ impl Shared {
             Leadership::Follower { leader } => leader,
         };
         let away = directory.nodes.keys().filter_map(|node| Some((*node, self.away(*node)?)));
-        let away: BTreeMap<NodeId, Duration> = away.collect_map();
+        let away: BTreeMap<NodeId, Duration> = away.collect();
         let mut full = self.leaders.full();
         full.extend(self.disk.is_low().then_some(self.node_id));
         Observation {
             full,
             delaying_removal: self.vitals.delaying_removal(),
             yielding: directory.nodes.keys().copied().filter(|node| self.yields(directory, *node)).collect(),
-            unfit: directory.nodes.keys().filter_map(|node| Some((*node, self.unfit(*node)?))).collect_map(),
+            unfit: directory.nodes.keys().filter_map(|node| Some((*node, self.unfit(*node)?))).collect(),
             directory_voters: self.directory_voters(),
             directory_leader: leader(GroupId::DIRECTORY),
             now_ms: self.env.clock.now_ms(),
-            leaders: directory.replicas.keys().filter_map(|shard| Some((*shard, leader(shard.group())?))).collect_map(),
+            leaders: directory.replicas.keys().filter_map(|shard| Some((*shard, leader(shard.group())?))).collect(),
             gone: self.gone(directory),
             leader_zones: self.balancing.borrow().leader_zones.clone(),
             away,
@@ -333,7 +332,7 @@ impl LeaderState {
         let under_way = self.under_way.iter();
         under_way
             .map(|(key, (since, led_by))| (*key, UnderWay { taken: now.duration_since(*since), led_by: *led_by }))
-            .collect_map()
+            .collect()
     }
 
     /// Whether shards could have been spread for half of the healing delay. A zone that comes and goes moves nothing.

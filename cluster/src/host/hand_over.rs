@@ -2,7 +2,6 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_machine::sort::SharedSort as _;
 use futures::future::join_all;
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver};
 use tokio::time::{sleep, timeout};
@@ -96,14 +95,14 @@ struct Successor {
 }
 
 fn best_first(group: GroupId, mut able: Vec<Successor>) -> Vec<NodeId> {
-    able.shared_sort_by_key(|successor| successor.node);
+    able.sort_by_key(|successor| successor.node);
     // Groups start with different voters, so that the leaderships are spread.
     let first = group.0 as usize % able.len().max(1);
     able.rotate_left(first);
     // A successor stands only once it has stored the whole log. On a slow disk, that can use up the time of its transfer,
     // and it would then compete with the next successor.
     let furthest = able.iter().map(|successor| successor.stored).max().unwrap_or(0);
-    able.shared_sort_by_key(|successor| (successor.is_unfit, successor.is_slow && successor.stored < furthest));
+    able.sort_by_key(|successor| (successor.is_unfit, successor.is_slow && successor.stored < furthest));
     able.iter().map(|successor| successor.node).collect()
 }
 

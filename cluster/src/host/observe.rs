@@ -1,6 +1,5 @@
 //! Reads a group's metrics into values for [`crate::placement`].
 
-use andante_machine::sort::CollectMap as _;
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver};
 
 use super::{Leadership, group::Group};
@@ -45,7 +44,7 @@ pub(super) fn observe(group: &Group) -> Option<GroupObservation> {
             let heard_ago = heard.get(node).and_then(Option::as_ref).map(|at| at.elapsed());
             (*node, Progress { matched: matched.as_ref().map(|id| id.index), heard_ago })
         })
-        .collect_map();
+        .collect();
     let members = &metrics.membership_config;
     let group = membership::Group {
         leader: metrics.id,

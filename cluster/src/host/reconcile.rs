@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use andante_machine::sort::CollectMap as _;
 use futures::{StreamExt, stream::FuturesUnordered};
 use openraft::{ChangeMembers, async_runtime::watch::WatchReceiver, raft::Precondition};
 use tokio::time::{Instant, sleep, timeout};
@@ -291,7 +290,7 @@ async fn change(
 /// Members are dialled at the directory's addresses; those in the membership are for display.
 fn members(nodes: &BTreeSet<NodeId>, directory: &Directory) -> BTreeMap<NodeId, Member> {
     let address = |node: &NodeId| directory.member(*node).map(|info| info.address.clone()).unwrap_or_default();
-    nodes.iter().map(|node| (*node, Member { address: address(node) })).collect_map()
+    nodes.iter().map(|node| (*node, Member { address: address(node) })).collect()
 }
 
 /// Logs steps that wait for long, at growing intervals.

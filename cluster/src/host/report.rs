@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
 use futures::future::join_all;
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -100,7 +99,7 @@ pub(super) async fn reports(
         let is_leaving = shared.leaders.is_leaving(node);
         (node, answer.map(|report| NodeReport { stopping: report.stopping || is_leaving, ..report }))
     });
-    join_all(asked).await.into_iter().collect_map()
+    join_all(asked).await.into_iter().collect()
 }
 
 /// The loads of all shards, reported by their leaders. The load of a shard whose leader does not answer in time is
@@ -129,7 +128,7 @@ pub(super) fn load_of(report: LoadReport) -> Load {
 }
 
 fn measured(said: BTreeMap<ShardId, Option<Load>>) -> Loads {
-    said.into_iter().filter_map(|(shard, load)| Some((shard, load?))).collect_map()
+    said.into_iter().filter_map(|(shard, load)| Some((shard, load?))).collect()
 }
 
 /// The loads of the shards whose leaders answer; `None`: not measured yet.
@@ -137,9 +136,9 @@ async fn leaders_say(shared: &Arc<Shared>, deadline: Instant) -> BTreeMap<ShardI
     let reports = reports(shared, false, deadline).await.into_values().flatten();
     let mut led: Vec<GroupReport> = reports.flat_map(|report| report.groups).collect();
     // The leader of the latest term counts.
-    led.shared_sort_by_key(|group| group.term);
+    led.sort_by_key(|group| group.term);
     let says = |group: GroupReport| Some((GroupId(group.group).shard()?, group.leader?.load.map(load_of)));
-    led.into_iter().filter_map(says).collect_map()
+    led.into_iter().filter_map(says).collect()
 }
 
 async fn report_at(shared: &Shared, node: NodeId, probes: bool, deadline: Instant) -> Result<NodeReport, String> {

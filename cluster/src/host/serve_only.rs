@@ -5,7 +5,6 @@
 
 use std::{collections::BTreeMap, fs, io, time::Duration};
 
-use andante_machine::sort::CollectMap as _;
 use tokio::time::Instant;
 
 use super::{
@@ -105,7 +104,7 @@ impl Missed {
         // While this node is cut off, the others may be working.
         let is_judge = shared.standing.get() == Standing::WithMajority;
         let missed = directory.serve_only.keys().filter(|node| is_judge && shared.away(**node).is_some());
-        self.0 = missed.map(|node| (*node, self.0.get(node).copied().unwrap_or_else(Instant::now))).collect_map();
+        self.0 = missed.map(|node| (*node, self.0.get(node).copied().unwrap_or_else(Instant::now))).collect();
         let after = shared.heal_after().map_or(FORGET_AFTER, |after| after.min(FORGET_AFTER));
         let (&node, _) = self.0.iter().find(|(_, since)| since.elapsed() >= after)?;
         tracing::info!(node, "forgetting a serve-only node that stays unreachable");

@@ -7,7 +7,6 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use andante_machine::sort::CollectMap as _;
 use futures::future::{join_all, select_ok};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split},
@@ -109,7 +108,7 @@ impl Inner {
                 .into_iter()
                 .map(|node| async move { connector.connect_directly(node).await.ok().map(|_| node) });
             let reached = join_all(checks).await.into_iter().flatten();
-            good = reached.map(|node| (node, good.get(&node).unwrap_or(&0) + 1)).collect_map();
+            good = reached.map(|node| (node, good.get(&node).unwrap_or(&0) + 1)).collect();
             for (node, _) in good.extract_if(.., |_, checks| *checks >= GOOD_CHECKS) {
                 tracing::info!(peer = node, "a peer can be reached directly again");
                 connector.paths.end_detour(node);

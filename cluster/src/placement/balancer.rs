@@ -6,8 +6,6 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
-
 use super::{
     automatic::{REBALANCE_STEP_TIMEOUT_MS, begin},
     check::check,
@@ -114,7 +112,7 @@ fn combine(loads: &[&Loads], combine: impl Fn(Vec<u64>) -> u64) -> Loads {
         let figure = |of: fn(&Load) -> u64| combine(loads.iter().map(|loads| of(&loads[shard])).collect());
         (*shard, Load { work_per_s: figure(|load| load.work_per_s), bytes: figure(|load| load.bytes) })
     };
-    loads[0].keys().map(of_shard).collect_map()
+    loads[0].keys().map(of_shard).collect()
 }
 
 fn median(mut values: Vec<u64>) -> u64 {
@@ -165,7 +163,7 @@ fn decide(look: &Look<'_>, parts: &[Loads]) -> Decision {
     let observed = PlanInput { loads, ..look.seen.observed(look.directory) };
     let Some((goal, mut steps, reason)) = choose(look, &observed, parts) else { return Decision::Stay };
     // Transfers help at once, and copies take time.
-    steps.shared_sort_by_key(|step| step.added().next().is_some());
+    steps.sort_by_key(|step| step.added().next().is_some());
     if let Err(why) = check(&observed, goal, &steps) {
         return Decision::Wait(format!("the plan failed the safety check: {why}"));
     }

@@ -5,8 +5,6 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
-
 use super::{
     observed::{Place, PlanInput},
     ranking::{Rank, neighbours},
@@ -48,7 +46,7 @@ impl<'a> Draft<'a> {
         let is_away = |node| nodes.get(&node).is_none_or(|place| !place.leads);
         let settled = which(&Replicas::settled);
         let stuck = which(&|here| !here.has_quorum(*has_standbys, is_away));
-        let mut counts: BTreeMap<NodeId, usize> = nodes.keys().map(|node| (*node, 0)).collect_map();
+        let mut counts: BTreeMap<NodeId, usize> = nodes.keys().map(|node| (*node, 0)).collect();
         let mut targets = BTreeMap::new();
         for (shard, replicas) in replicas {
             let target: Vec<NodeId> = replicas.target.iter().filter(|node| nodes.contains_key(node)).copied().collect();
@@ -229,8 +227,8 @@ impl<'a> Draft<'a> {
         let is_away = |node: &NodeId| !self.nodes[node].leads;
         // Replicas are taken from unreachable nodes first. Among nodes with equal load, they move from the highest id
         // to the lowest.
-        most.shared_sort_by_key(|(node, load)| Reverse((is_away(node), *load, *node)));
-        fewest.shared_sort_by_key(|(_, load)| *load);
+        most.sort_by_key(|(node, load)| Reverse((is_away(node), *load, *node)));
+        fewest.sort_by_key(|(_, load)| *load);
         for (from, most) in most {
             for (to, _) in fewest.iter().take_while(|(_, fewest)| most > fewest + 1) {
                 let movable = self.movable().filter(|(_, target)| target.contains(&from) && !target.contains(to));
@@ -279,7 +277,7 @@ impl<'a> Draft<'a> {
 
     /// How many shards each node is to lead.
     pub(super) fn led(&self) -> BTreeMap<NodeId, usize> {
-        let mut led: BTreeMap<NodeId, usize> = self.counts.keys().map(|node| (*node, 0)).collect_map();
+        let mut led: BTreeMap<NodeId, usize> = self.counts.keys().map(|node| (*node, 0)).collect();
         for first in self.targets.values().filter_map(|target| target.first()) {
             *led.entry(*first).or_default() += 1;
         }
@@ -298,7 +296,7 @@ impl<'a> Draft<'a> {
             let rarest = led.values().min().copied().unwrap_or(0);
             let mut often: Vec<NodeId> =
                 led.iter().filter(|(_, led)| **led >= rarest + 2).map(|(node, _)| *node).collect();
-            often.shared_sort_by_key(|node| Reverse(led[node]));
+            often.sort_by_key(|node| Reverse(led[node]));
             let sums = self.work_of_nodes();
             let busiest = Busiest::among(&sums);
             let limit = busiest.work.max(busiest.aim());
@@ -327,7 +325,7 @@ impl<'a> Draft<'a> {
             let mut own: Vec<ShardId> =
                 own.filter(|shard| work <= limit || work - self.work_of(*shard) <= limit).collect();
             if !self.work.is_empty() {
-                own.shared_sort_by_key(|shard| self.work_of(*shard));
+                own.sort_by_key(|shard| self.work_of(*shard));
             }
             for shard in own {
                 for next in self.choices(shard).into_iter().filter(|next| *next != from) {

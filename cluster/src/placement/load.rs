@@ -5,8 +5,6 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use andante_machine::sort::CollectMap as _;
-
 use super::draft::Draft;
 pub use super::observed::{Load, Loads};
 use crate::{NodeId, ShardId};
@@ -38,7 +36,7 @@ impl Draft<'_> {
 
     /// The bytes of each node, and its number of replicas.
     pub(super) fn bytes_of_nodes(&self, loads: &Loads) -> BTreeMap<NodeId, (u64, usize)> {
-        let mut has: BTreeMap<NodeId, (u64, usize)> = self.nodes.keys().map(|node| (*node, (0, 0))).collect_map();
+        let mut has: BTreeMap<NodeId, (u64, usize)> = self.nodes.keys().map(|node| (*node, (0, 0))).collect();
         for (shard, target) in &self.targets {
             for node in target {
                 let (sum, count) = has.entry(*node).or_default();

@@ -9,8 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
-
 use super::{
     leaders::SUCCESSOR_LAG,
     observed::{Progress, ProgressOf, requested_voters},
@@ -72,7 +70,7 @@ impl Electorate {
     pub fn new(directory: &Directory, gone: BTreeSet<NodeId>) -> Self {
         let nodes = directory.nodes.keys().copied().collect();
         let zoned = directory.nodes.iter().filter(|(_, info)| !info.zone.is_empty());
-        let zones = zoned.map(|(node, info)| (*node, info.zone.clone())).collect_map();
+        let zones = zoned.map(|(node, info)| (*node, info.zone.clone())).collect();
         let requested = requested_voters(directory, &gone);
         let replication = directory.replication();
         let serve_only = directory.serve_only.keys().copied().collect();
@@ -125,8 +123,8 @@ impl Electorate {
         let mut turn = |node: &NodeId| {
             self.zones.get(node).map_or(1, |zone| *of_zone.entry(zone).and_modify(|count| *count += 1).or_insert(1))
         };
-        let turns: BTreeMap<NodeId, usize> = able.iter().map(|(.., node)| (*node, turn(node))).collect_map();
-        able.shared_sort_by_key(|(fitness, _, node)| (*fitness == Fitness::Gone, turns[node]));
+        let turns: BTreeMap<NodeId, usize> = able.iter().map(|(.., node)| (*node, turn(node))).collect();
+        able.sort_by_key(|(fitness, _, node)| (*fitness == Fitness::Gone, turns[node]));
     }
 
     /// Whether these voters keep a majority without any one zone.

@@ -5,8 +5,6 @@ use std::{
     time::Duration,
 };
 
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
-
 use super::fitness::Unfit;
 use crate::{
     NodeId, ShardId,
@@ -118,7 +116,7 @@ impl PlanInput {
             let takes = leads && !is_full && !node.is_cordoned(now_ms);
             (*id, Place { zone: node.zone.clone(), takes, leads, is_full, ..Place::default() })
         };
-        let nodes = directory.nodes.iter().map(place).collect_map();
+        let nodes = directory.nodes.iter().map(place).collect();
         let replicas = directory.replicas.clone();
         let has_standbys = directory.has_standbys();
         Self { nodes, replicas, loads: Loads::new(), has_standbys, replication_factor: directory.replication() }
@@ -185,7 +183,7 @@ impl Observation {
     /// `leader_first`, the directory's present leader counts as that shard's preferred leader.
     pub fn observed_voters(&self, directory: &Directory, leader_first: bool) -> PlanInput {
         let mut nodes: Vec<NodeId> = self.directory_voters.last().into_iter().flatten().copied().collect();
-        nodes.shared_sort_by_key(|node| leader_first && Some(*node) != self.directory_leader);
+        nodes.sort_by_key(|node| leader_first && Some(*node) != self.directory_leader);
         let here = Replicas { target: nodes.clone(), nodes, ..Replicas::default() };
         PlanInput { replicas: [(ShardId(OperationStep::DIRECTORY), here)].into(), ..self.observed(directory) }
     }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use andante_machine::sort::SharedSort as _;
-
 use super::{
     draft::{Draft, order_pair},
     observed::PlanInput,
@@ -189,7 +187,7 @@ fn balance(observed: &PlanInput) -> Vec<Step> {
         why.to_owned()
     });
     // Copies come first: preferred leaders are decided last.
-    steps.shared_sort_by_key(|step| (step.added().next().is_none(), step.shard));
+    steps.sort_by_key(|step| (step.added().next().is_none(), step.shard));
     steps
 }
 

@@ -8,8 +8,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use andante_machine::sort::CollectMap as _;
-
 use super::{
     assign::{Job, assign},
     draft::Draft,
@@ -106,10 +104,10 @@ impl Draft<'_> {
     /// The work of each node that leads a shard or could lead one.
     pub(super) fn work_of_nodes(&self) -> BTreeMap<NodeId, u64> {
         if self.work.is_empty() {
-            return self.nodes.keys().map(|node| (*node, 0)).collect_map();
+            return self.nodes.keys().map(|node| (*node, 0)).collect();
         }
         let able = self.targets.keys().flat_map(|shard| self.choices(*shard));
-        let mut sums: BTreeMap<NodeId, u64> = able.map(|node| (node, 0)).collect_map();
+        let mut sums: BTreeMap<NodeId, u64> = able.map(|node| (node, 0)).collect();
         for (shard, target) in &self.targets {
             if let Some(first) = target.first() {
                 *sums.entry(*first).or_default() += self.work_of(*shard);

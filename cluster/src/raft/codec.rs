@@ -5,7 +5,6 @@ use std::{
     io,
 };
 
-use andante_machine::sort::CollectMap as _;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use prost::Message;
@@ -73,7 +72,7 @@ fn membership_from_proto(membership: proto::Membership) -> io::Result<Membership
     let sets: Vec<BTreeSet<u64>> =
         membership.voter_sets.into_iter().map(|set| set.node_ids.into_iter().collect()).collect();
     let members: BTreeMap<u64, Member> =
-        membership.members.into_iter().map(|m| (m.node_id, Member { address: m.address })).collect_map();
+        membership.members.into_iter().map(|m| (m.node_id, Member { address: m.address })).collect();
     if sets.is_empty() && members.is_empty() {
         // The membership of an initial state; `Membership::new` refuses it.
         return Ok(Membership::default());

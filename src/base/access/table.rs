@@ -3,7 +3,6 @@
 use std::{collections::HashMap, fmt, iter, sync::Arc};
 
 use andante_cluster::directory::{Directory, Setting};
-use andante_machine::sort::SharedSort as _;
 use constant_time_eq::constant_time_eq_32;
 use prost::Message as _;
 
@@ -210,7 +209,7 @@ impl AccessTable {
     pub fn list(&self) -> Vec<Arc<TokenInfo>> {
         let entries = self.parts.iter().flat_map(|part| part.tokens.values());
         let mut list: Vec<_> = entries.map(|entry| Arc::clone(&entry.info)).collect();
-        list.shared_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+        list.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         list
     }
 }

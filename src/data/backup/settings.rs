@@ -7,7 +7,6 @@ use andante_base::{
     feature::CLUSTER_SETTINGS,
     settings::{ClusterSettings, Kind, Value},
 };
-use andante_machine::sort::SharedSort as _;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::from_value;
 
@@ -47,7 +46,7 @@ impl Serialize for BackupSettings {
         let mut written = Vec::from_iter(ClusterSettings::TABLE);
         written
             .retain(|setting| setting.level <= CLUSTER_SETTINGS || setting.in_api(&self.0) != setting.in_api(&empty));
-        written.shared_sort_by_key(|setting| setting.number);
+        written.sort_by_key(|setting| setting.number);
         serializer.collect_map(written.iter().map(|setting| (setting.name, setting.in_api(&self.0).ok().flatten())))
     }
 }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use andante_base::work::checkpoint;
 use andante_campaign::proto::Track;
 use andante_files::value::{clean, fold};
-use andante_machine::sort::CollectMap as _;
 use andante_rules::register::{READ_MAX, TrackFilter};
 use tokio::time::Instant;
 
@@ -65,7 +64,7 @@ pub(crate) struct Chosen {
 impl ArtistSearch {
     pub(crate) fn new(names: &[String]) -> Self {
         let asked: Vec<String> = names.iter().map(|name| clean(name)).collect();
-        Self { similar: asked.iter().map(|name| (fold(name), Similar::default())).collect_map(), asked }
+        Self { similar: asked.iter().map(|name| (fold(name), Similar::default())).collect(), asked }
     }
 
     /// Learns of an artist, and maybe of one of its tracks.

@@ -23,7 +23,6 @@ use andante_campaign::{
     token::track_key,
 };
 use andante_cluster::{ShardId, directory::Directory};
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
 use andante_router::peer::v1::ReadRegister;
 use andante_rules::register::{Allowed, Lookup};
 use futures::future::join_all;
@@ -115,7 +114,7 @@ impl Chore for Enforcer {
             register: management.register.clone(),
             accounts: management.accounts.clone(),
             basis: None,
-            roles: management.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect_map(),
+            roles: management.topology.shards.iter().map(|shard| (shard.id, shard.roles())).collect(),
             restricted: Restricted::default(),
             led: BTreeSet::new(),
             stamps: BTreeMap::new(),
@@ -353,7 +352,7 @@ impl Enforcer {
                 Some(Bar { since_ms: known.map_or(0, |known| known.since_ms), ..bar })
             };
             let mut bars: Vec<Bar> = spec.present_and_coming_tracks().filter_map(bar).collect();
-            bars.shared_sort_by(|one, other| one.track.cmp(&other.track));
+            bars.sort_by(|one, other| one.track.cmp(&other.track));
             if *bars != *campaign.bars {
                 let asked = CampaignBars { campaign: key, incarnation, revision, bars };
                 commands.entry(self.register.topology.host.shard_of(key)).or_default().push(asked);

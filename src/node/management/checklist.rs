@@ -16,7 +16,6 @@ use andante_campaign::{
     quality::{Qualities, Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
-use andante_machine::sort::SharedSort as _;
 use andante_router::{peer, topology::Topology};
 use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
@@ -242,6 +241,6 @@ fn track_qualities(
         })
     };
     let mut tracks: Vec<_> = campaign.spec.tracks.iter().filter_map(quality_of).collect();
-    tracks.shared_sort_by(|one, other| one.quality.total_cmp(&other.quality));
+    tracks.sort_by(|one, other| one.quality.total_cmp(&other.quality));
     tracks
 }

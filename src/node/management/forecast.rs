@@ -19,7 +19,6 @@ use andante_campaign::{
     traffic::Shape,
 };
 use andante_cluster::NodeId;
-use andante_machine::sort::CollectMap as _;
 use andante_router::{
     ListenerCosts,
     forecast_counts::Counters,
@@ -245,8 +244,8 @@ impl Forecasts {
             asked: asked_count,
             campaigns,
             bystanders: bystanders.into_values().collect(),
-            cost_limits: evidence.surfaces().filter_map(limit).collect_map(),
-            opt_in_ceilings: evidence.surfaces().map(surface_hash).filter_map(opt_in_ceiling).collect_map(),
+            cost_limits: evidence.surfaces().filter_map(limit).collect(),
+            opt_in_ceilings: evidence.surfaces().map(surface_hash).filter_map(opt_in_ceiling).collect(),
             protects_rivals: settings.protect_rivals,
             week: self.week(&[]),
         };

@@ -7,7 +7,6 @@ use andante_api::v1::{CampaignOrder, CampaignPhase, ListTotals};
 use andante_base::work::checkpoint;
 use andante_campaign::{book::CampaignState, proto};
 use andante_cluster::{NodeId, ShardId, host::Confirmed};
-use andante_machine::sort::SharedSort as _;
 use andante_router::peer::v1;
 use futures::future::join_all;
 use prost::Message as _;
@@ -291,7 +290,7 @@ impl Listed {
     fn page(self, limit: usize, missing: Vec<ShardId>) -> ListPage {
         let Self { mut entries, total, totals, complete_until } = self;
         let found = entries.len();
-        entries.shared_sort_by(|one, other| one.position.cmp(&other.position));
+        entries.sort_by(|one, other| one.position.cmp(&other.position));
         if let Some(until) = &complete_until {
             entries.retain(|entry| entry.position <= *until);
         }

@@ -10,7 +10,6 @@ use andante_actor::{cell::HolderState, shard::Shard};
 use andante_base::{rpc::Pool, work::checkpoint};
 use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
 use andante_cluster::{ShardId, host::Confirmed};
-use andante_machine::sort::CollectMap as _;
 use andante_router::peer::v1;
 use futures::{StreamExt as _, future::join_all, stream};
 use prost::Message as _;
@@ -144,7 +143,7 @@ impl Campaigns {
         // One confirmation serves all of a shard.
         let confirmed = join_all(here.map(|shard| self.shards.confirmed(shard, part_of(deadline)))).await;
         let confirmed: BTreeMap<ShardId, Confirmed> =
-            confirmed.into_iter().flatten().map(|replica| (replica.shard, replica)).collect_map();
+            confirmed.into_iter().flatten().map(|replica| (replica.shard, replica)).collect();
         let read = |name: &&str| {
             let replica = confirmed.get(&self.shards.shard_of(name)).cloned();
             let name = (*name).to_owned();

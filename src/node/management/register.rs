@@ -17,7 +17,6 @@ use andante_campaign::{
 };
 use andante_cluster::{ShardId, directory::Directory, host::SettingError};
 use andante_files::value;
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
 use andante_router::{
     peer::v1::{ListTracks, ReadRegister, RegisterPart},
     topology::Topology,
@@ -161,7 +160,7 @@ impl Register {
         let lookup = self.look_up_ids(ids, part_of(deadline).min(Instant::now() + wait)).await.unwrap_or_default();
         let tracks = ids.iter().filter_map(|id| lookup.track(id));
         let tracks = tracks.filter(|track| register::is_visible(owners, track.borrowed()));
-        tracks.map(|track| (track.id.clone(), track.clone())).collect_map()
+        tracks.map(|track| (track.id.clone(), track.clone())).collect()
     }
 
     /// The first `limit` tracks of an owner in the order of their ids, whether or not they are eligible.
@@ -211,7 +210,7 @@ impl Register {
             page.next = parts.iter().filter_map(|part| part.until.clone()).min();
             let mut tracks: Vec<Track> = parts.into_iter().flat_map(|part| part.tracks).collect();
             tracks.retain(|track| page.next.as_ref().is_none_or(|until| track.id <= *until));
-            tracks.shared_sort_by(|one, other| one.id.cmp(&other.id));
+            tracks.sort_by(|one, other| one.id.cmp(&other.id));
             page.tracks.extend(tracks);
             if page.tracks.len() > limit {
                 page.tracks.truncate(limit);

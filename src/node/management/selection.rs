@@ -17,7 +17,6 @@ use andante_campaign::{
     proto::{Bar, NextMonth, OptIn, OptInTargets, Spec, State},
     version::Version,
 };
-use andante_machine::sort::{CollectMap as _, SharedSort as _};
 use andante_router::peer::v1::CarrierView;
 use jiff::tz::TimeZone;
 use prost::Message as _;
@@ -140,7 +139,7 @@ impl Selection {
                 known_tracks,
             });
         }
-        selection.carriers.shared_sort_by(|one, other| one.name.cmp(&other.name));
+        selection.carriers.sort_by(|one, other| one.name.cmp(&other.name));
         selection
     }
 
@@ -217,7 +216,7 @@ impl Selection {
             this.zip(*next).is_some_and(|(this, next)| this.is_paused && !next.is_paused)
         };
         let leaving = self.homes().await.into_iter().filter(|(_, homes)| leaves(homes));
-        let tracks = leaving.map(|(track, _)| (track.to_owned(), String::new())).collect_map();
+        let tracks = leaving.map(|(track, _)| (track.to_owned(), String::new())).collect();
         Change { action: v1::SelectionAction::Add, from_next_month: true, tracks, ..Change::default() }
     }
 

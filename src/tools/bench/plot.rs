@@ -1,7 +1,5 @@
 //! Plots the latencies of a benchmark over time, or over the rate if the benchmark was a search.
 
-use andante_machine::sort::SharedSort as _;
-
 use super::report::{Latency, Report};
 use crate::chart::{BLUE, Chart, Curve, GREY, ORANGE};
 
@@ -16,7 +14,7 @@ pub fn plot(report: &Report) -> anyhow::Result<String> {
         }
         _ => report.trials.iter().map(|trial| (trial.rate_per_s, trial.latency)).collect(),
     };
-    at.shared_sort_by(|(one, _), (other, _)| one.total_cmp(other));
+    at.sort_by(|(one, _), (other, _)| one.total_cmp(other));
     let x_name = if report.p99_max_micros.is_some() { "requests per second" } else { "second" };
     let x_max = at.iter().map(|(x, _)| *x).fold(1.0, f64::max);
     let curve = |name, colour, micros: fn(&Latency) -> u64| {

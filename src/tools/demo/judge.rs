@@ -1,7 +1,5 @@
 //! Compares the acknowledged events with the ledgers, and makes the verdict.
 
-use andante_machine::sort::SharedSort as _;
-
 use crate::{
     demo::{
         DEFAULT_REQUESTS_PER_S, Options, Plan,
@@ -48,7 +46,7 @@ pub(super) async fn judge(
     let delivered_share = delivered_micros as f64 / planned_micros.max(1) as f64;
     let possible_share = delivered_micros as f64 / planned_micros.saturating_sub(stranded_micros).max(1) as f64;
     let mut shares: Vec<f64> = deliveries.iter().map(Delivery::share).collect();
-    shares.shared_sort_by(f64::total_cmp);
+    shares.sort_by(f64::total_cmp);
     let sum = |f: fn(&Tally) -> u64| played.tallies.iter().map(f).sum::<u64>();
     let Played { scores, claims, .. } = played;
     let billed = sum(|t| t.billed.acked);

@@ -1,7 +1,6 @@
 //! The HTML report, which is a single file. It takes its sentences from the verdict, as the terminal does.
 
 use andante_files::value::{money_text, percent};
-use andante_machine::sort::SharedSort as _;
 use askama::Template;
 
 use crate::demo::{
@@ -37,7 +36,7 @@ pub(super) fn render(
     samples: &[Sample],
 ) -> anyhow::Result<String> {
     let mut lowest: Vec<_> = verdict.deliveries.iter().collect();
-    lowest.shared_sort_by(|a, b| a.share().total_cmp(&b.share()));
+    lowest.sort_by(|a, b| a.share().total_cmp(&b.share()));
     let row = |d: &Delivery| {
         [d.campaign.clone(), money_text(d.planned_micros), money_text(d.delivered_micros), percent::<1>(d.share())]
     };

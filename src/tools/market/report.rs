@@ -1,7 +1,6 @@
 //! How a market went.
 
 use andante_campaign::{explain::Losses, proto::Kind};
-use andante_machine::sort::SharedSort as _;
 use serde::Serialize;
 
 use super::{
@@ -147,7 +146,7 @@ impl Report {
         let Record { world, tallies, .. } = record;
         let utilisation = |campaigns: &[usize]| utilisation(campaigns.iter().map(|at| &balances[*at]));
         let mut by_size: Vec<usize> = (0..tallies.len()).collect();
-        by_size.shared_sort_by_key(|at| world.campaigns[*at].plays());
+        by_size.sort_by_key(|at| world.campaigns[*at].plays());
         let sizes = by_size
             .chunks(tallies.len().div_ceil(10).max(1))
             .map(|class| SizeClass {
@@ -206,7 +205,7 @@ fn utilisation<'a>(balances: impl Iterator<Item = &'a Balance> + Clone) -> [f64;
     if shares.is_empty() {
         return [0.0; 3];
     }
-    shares.shared_sort_by(f64::total_cmp);
+    shares.sort_by(f64::total_cmp);
     let [billed, budget] = balances.fold([0, 0], |sum, of| [sum[0] + of.settled_micros, sum[1] + of.budget_micros]);
     [shares[shares.len() / 20], shares[shares.len() / 2], billed as f64 / budget as f64]
 }

@@ -1,7 +1,6 @@
 //! Ranks tracks by popularity, and draws campaigns whose budgets the traffic can deliver.
 
 use andante_campaign::limits::{BOOST_CAP_DEFAULT, TRACKS_MAX};
-use andante_machine::sort::SharedSort as _;
 use serde::Serialize;
 
 use super::{Options, visit::Request};
@@ -70,7 +69,7 @@ pub(super) fn draw(
         return draw_with_room(options, &reach, 1.0 - shocks.unplayed);
     }
     let mut tracks: Vec<usize> = (0..reach.len()).filter(|track| REACH_SHARE * reach[*track] >= FEWEST_PLAYS).collect();
-    tracks.shared_sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
+    tracks.sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
     let mut free = Popularity::ALL.map(|class| tracks.iter().copied().filter(move |track| classes[*track] == class));
     let campaign = |at: usize| {
         let own: Vec<usize> = free[at % 3].by_ref().take(1 + at / 3 % 2).collect();
@@ -86,7 +85,7 @@ pub(super) fn draw(
 /// half of the tracks. Listeners reach only the `played_share` of the placements.
 fn draw_with_room(options: &Options, reach: &[f64], played_share: f64) -> Vec<(Vec<usize>, f64)> {
     let mut free: Vec<usize> = (0..reach.len()).filter(|track| reach[*track] > 0.0).collect();
-    free.shared_sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
+    free.sort_by_key(|track| bits(options.seed, *track as u64, ORDER));
     free.truncate(free.len() / 2);
     let mut campaigns = Vec::new();
     for at in 0..options.campaigns as u64 {

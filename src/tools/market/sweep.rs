@@ -3,7 +3,6 @@
 mod answer;
 
 use andante_files::value::{money_text, percent, rounded_micros};
-use andante_machine::sort::SharedSort as _;
 use andante_status::setup::{FREQUENCY_CAP, LISTENER_COST_LIMIT};
 use askama::Template;
 use serde::Serialize;
@@ -199,7 +198,7 @@ impl Sweep {
 /// The usual limits, and that of the options.
 fn limits(options: &Options) -> Vec<f64> {
     let mut limits = Vec::from_iter(LIMITS.into_iter().chain(options.cost_limit));
-    limits.shared_sort_by(f64::total_cmp);
+    limits.sort_by(f64::total_cmp);
     limits.dedup();
     limits
 }

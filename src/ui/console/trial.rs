@@ -6,7 +6,6 @@
 use andante_api::v1::{CampaignDecision, CampaignSpec, DecisionReason, Role, ScoreRequest, ScoreResponse};
 use andante_campaign::merge::{Bid, Selection};
 use andante_files::value;
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
     failure::Failure,
     look::counted,
@@ -219,7 +218,7 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
         }
         let mut decisions: Vec<&CampaignDecision> =
             response.decisions.iter().filter(|decision| decision.candidate as usize == position).collect();
-        decisions.shared_sort_by(|a, b| b.score.total_cmp(&a.score).then_with(|| a.campaign.cmp(&b.campaign)));
+        decisions.sort_by(|a, b| b.score.total_cmp(&a.score).then_with(|| a.campaign.cmp(&b.campaign)));
         let Some(best) = decisions.first() else {
             others.push(candidate.track_id.clone());
             continue;

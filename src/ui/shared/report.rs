@@ -7,7 +7,6 @@ use andante_api::{
     v1::{GetReportResponse, ReportDimension, ReportFigures, ReportRow, ReportRowKind, ReportSummary},
 };
 use andante_campaign::explain::Pace;
-use andante_machine::sort::SharedSort as _;
 use serde::{Serialize, Serializer};
 
 use super::{
@@ -88,7 +87,7 @@ impl Report {
         rows.iter_mut().for_each(|row| row.figures = Some(statement_figures([&*row])));
         summary.total = Some(statement_figures(&rows));
         rows.chunk_by_mut(is_same_owner)
-            .for_each(|rows| rows.shared_sort_by_key(|row| row.kind() == ReportRowKind::Adjustment));
+            .for_each(|rows| rows.sort_by_key(|row| row.kind() == ReportRowKind::Adjustment));
         let owners = rows.chunk_by(is_same_owner).map(|rows| AmountDue::new(rows, &summary.currency)).collect();
         Self { owners: Some(owners), ..Self::new(group_by, GetReportResponse { summary: Some(summary), rows }) }
     }

@@ -3,7 +3,6 @@
 use andante_api::v1::{self, BillableKind, OwnerTerms};
 use andante_client::{CallError, Client};
 use andante_files::value::{self, length_text, money_text};
-use andante_machine::sort::SharedSort as _;
 use andante_rules::{account::OPENING_REFERENCE, standing::signed_money};
 use clap::ValueEnum as _;
 
@@ -250,7 +249,7 @@ pub async fn debtors(client: &Client, search: &str) -> Result<v1::ListOwnersResp
     }
     all.balances_micros.retain(|_, micros| *micros > 0);
     all.owners.retain(|owner| all.balances_micros.contains_key(&owner.name));
-    all.owners.shared_sort_by_key(|owner| -all.balances_micros[&owner.name]);
+    all.owners.sort_by_key(|owner| -all.balances_micros[&owner.name]);
     Ok(all)
 }
 

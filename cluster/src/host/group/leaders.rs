@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use andante_machine::sort::CollectMap as _;
 use parking_lot::{Mutex, RwLock};
 use tokio::{sync::watch, time::Instant};
 
@@ -143,7 +142,7 @@ impl LeaderTable {
 
     /// A node reports that it leads exactly these groups.
     pub(crate) fn set_reported(&self, from: NodeId, groups: &[(GroupId, u64)]) {
-        let led: BTreeMap<GroupId, u64> = groups.iter().copied().collect_map();
+        let led: BTreeMap<GroupId, u64> = groups.iter().copied().collect();
         for (group, entry) in (0..).map(GroupId).zip(&self.entries) {
             self.update(entry, |known| match (led.get(&group), known.reported) {
                 (Some(term), reported) if reported.is_none_or(|(before, _)| before <= *term) => {
@@ -185,7 +184,7 @@ impl LeaderTable {
     pub(crate) fn set_listed(&self, nodes: impl Iterator<Item = NodeId>) {
         let mut listed_at = self.listed_at.write();
         let now = Instant::now();
-        *listed_at = nodes.map(|node| (node, listed_at.get(&node).copied().unwrap_or(now))).collect_map();
+        *listed_at = nodes.map(|node| (node, listed_at.get(&node).copied().unwrap_or(now))).collect();
     }
 
     /// Drops what is known about the nodes that were removed from the cluster.

@@ -13,7 +13,6 @@ use std::{
     sync::{Arc, OnceLock, atomic::AtomicU64},
 };
 
-use andante_machine::sort::CollectMap as _;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -106,7 +105,7 @@ impl Host {
         let fatal = Fatal::default();
         let tasks = Tasks::new(fatal.clone());
         let peers = Peers::new(&env, cluster_id, identity.node_id, security.clone(), tasks.clone());
-        peers.set_addresses(known_peers.into_iter().collect_map(), 0);
+        peers.set_addresses(known_peers.into_iter().collect(), 0);
 
         let (directory_machine, directory) = DirectoryMachine::new();
         let sizes: Arc<Sizes> = Arc::default();

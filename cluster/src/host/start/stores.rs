@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, io, iter, sync::Arc, time::Duration};
 
-use andante_machine::sort::SharedSort as _;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
@@ -139,7 +138,7 @@ pub(super) async fn restore_records(
         })
     }));
     let mut restored: Vec<_> = restored.await.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
-    restored.shared_sort_by_key(|(position, _)| *position);
+    restored.sort_by_key(|(position, _)| *position);
     Some(restored.into_iter().map(|(_, restored)| restored).collect())
 }
 

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, path::Path};
 
 use andante_file_store::{Bucket, StoreError, failed};
-use andante_machine::sort::SharedSort as _;
 use futures::{StreamExt as _, TryStreamExt as _, future::ready};
 use object_store::{MultipartUpload, ObjectStoreExt as _, path::Path as Key};
 use tokio::{
@@ -91,7 +90,7 @@ impl InBucket<'_> {
     /// Removes a backup, its manifest first. Other objects in its folder stay.
     pub(super) async fn remove(&self, name: &str) -> Result<(), TargetError> {
         let mut keys: Vec<Key> = self.objects(&self.folder(name)).await?.into_keys().collect();
-        keys.shared_sort_by_key(|key| key.filename() != Some(MANIFEST));
+        keys.sort_by_key(|key| key.filename() != Some(MANIFEST));
         for key in &keys {
             match self.0.store.delete(key).await {
                 Ok(()) | Err(object_store::Error::NotFound { .. }) => {}

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use andante_machine::sort::SharedSort as _;
 use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use serde::Serialize;
 
@@ -84,7 +83,7 @@ pub(crate) fn newest<'a>(kept: &'a [StoredBackup], cluster_id: &str, now_ms: u64
 /// counted nor removed, because it is unknown which of the two clocks was wrong.
 pub(crate) fn obsolete(mut kept: Vec<StoredBackup>, cluster_id: &str, keep: usize, now_ms: u64) -> Vec<StoredBackup> {
     kept.retain(|backup| backup.is_of(cluster_id) && !is_in_the_future(backup.begun_ms, now_ms));
-    kept.shared_sort_by_key(|backup| std::cmp::Reverse(backup.begun_ms));
+    kept.sort_by_key(|backup| std::cmp::Reverse(backup.begun_ms));
     let mut complete = 0;
     kept.retain(|backup| {
         let has_newer = complete > 0;

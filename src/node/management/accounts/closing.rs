@@ -14,7 +14,6 @@ use andante_campaign::{
     statement,
 };
 use andante_cluster::ShardId;
-use andante_machine::sort::SharedSort as _;
 use andante_router::peer::v1::{Days, ReadReport};
 use andante_rules::account::Edit;
 use tokio::time::{Duration, Instant};
@@ -168,7 +167,7 @@ impl Owners {
     ) -> Result<(), String> {
         self.waiting.retain(|_, due_ms| *due_ms > now_ms);
         owners.retain(|spellings| !self.waiting.contains_key(&spellings[0]));
-        owners.shared_sort_by_key(|spellings| self.failed.get(&spellings[0]).copied());
+        owners.sort_by_key(|spellings| self.failed.get(&spellings[0]).copied());
         let mut result = Ok(());
         let mut failing = Duration::ZERO;
         for spellings in owners {

@@ -8,7 +8,6 @@ use andante_base::{
 };
 use andante_campaign::proto::Account;
 use andante_cluster::ShardId;
-use andante_machine::sort::SharedSort as _;
 use andante_router::peer::v1::{AccountsPart, ReadAccounts, read_accounts::Query};
 use futures::StreamExt as _;
 use tokio::time::{Duration, Instant};
@@ -70,7 +69,7 @@ impl Accounts {
         page.retain(|record| *record.name > *after && !known.records.contains_key(&record.name) && passes(record));
         let later = known.records.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
         page.extend(later.map(|(_, (_, record))| record).filter(|record| passes(record)).take(limit).cloned());
-        page.shared_sort_by(|one, other| one.name.cmp(&other.name));
+        page.sort_by(|one, other| one.name.cmp(&other.name));
         page.truncate(limit);
         page
     }

@@ -16,7 +16,6 @@ use andante_campaign::{
     token::campaign_key,
 };
 use andante_cluster::ShardId;
-use andante_machine::sort::SharedSort as _;
 use andante_router::peer::v1::{Days, ReadReport, ReadStatements, read_accounts::Query};
 use andante_rules::{
     account::{Edit, MONTHS_KEY},
@@ -134,7 +133,7 @@ impl Management {
         let report = self.reports.report(by_campaign, deadline).await?;
         let mut adjustments = self.accounts.journal(query.owners.clone(), deadline).await?.adjustments;
         adjustments.retain(|adjustment| month.contains(&adjustment.day()));
-        adjustments.shared_sort_by(|one, other| (one.at_ms, &one.id).cmp(&(other.at_ms, &other.id)));
+        adjustments.sort_by(|one, other| (one.at_ms, &one.id).cmp(&(other.at_ms, &other.id)));
         let due_micros = owed_micros(report.summary.and_then(|summary| summary.total).unwrap_or_default());
         let summary =
             ReportSummary { may_be_incomplete: may_have_expired(day, query.now_ms), ..ReportSummary::default() };

@@ -16,7 +16,6 @@ use andante_campaign::{
     proto::{self, FeedEvent, Kind},
     token::{TRACK_MASK, campaign_key, id_in_feed, pseudonym, track_key},
 };
-use andante_machine::sort::CollectMap as _;
 use prost::Message as _;
 
 /// The tag of `ReadFeedResponse.rows`, which comes before each row.
@@ -160,8 +159,7 @@ impl Tracks {
             return Some(&self.state.as_ref()?.spec.tracks[self.present[found].1]);
         }
         if let Some(stored) = self.unread.take() {
-            self.from_history =
-                stored.read().0.tracks().into_iter().map(|(hash, id)| (hash, id.to_owned())).collect_map();
+            self.from_history = stored.read().0.tracks().into_iter().map(|(hash, id)| (hash, id.to_owned())).collect();
         }
         self.from_history.get(&hash).map(String::as_str)
     }

@@ -12,7 +12,6 @@ use andante_campaign::{
     proto::{Bar, Counters, Kind, State},
 };
 use andante_files::value::{money_text, percent};
-use andante_machine::sort::SharedSort as _;
 use andante_rules::advice;
 
 use super::{PacingView, daily_cap::LowCap};
@@ -57,7 +56,7 @@ pub fn all(facts: &Facts) -> Vec<DeliveryCheck> {
         checks.extend(of_placements(facts, &diagnosis));
     }
     let mut conditions: Vec<_> = (1..).map_while(|number| Condition::try_from(number).ok()).collect();
-    conditions.shared_sort_by_key(|condition| match condition {
+    conditions.sort_by_key(|condition| match condition {
         Condition::ListenerCost | Condition::WithinReach => Condition::TrackQuality,
         other => *other,
     });

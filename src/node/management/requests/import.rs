@@ -18,7 +18,6 @@ use andante_campaign::{
     spec::is_name,
     version::Version,
 };
-use andante_machine::sort::SharedSort as _;
 use andante_macros::boxed;
 use andante_rules::{mask, review, spec, warnings};
 use futures::{
@@ -162,9 +161,9 @@ async fn answer(
         // safe.
         ended.map_err(|status| ApiError::invalid("stream", status.message()))?;
     }
-    response.failures.shared_sort_by_key(|failure| failure.index);
-    response.changes.shared_sort_by_key(|change| change.index);
-    response.warnings.shared_sort_by_key(|warning| warning.index);
+    response.failures.sort_by_key(|failure| failure.index);
+    response.changes.sort_by_key(|change| change.index);
+    response.warnings.sort_by_key(|warning| warning.index);
     Ok(response)
 }
 

@@ -8,7 +8,6 @@ use andante_campaign::{
     proto::{Caller, Track, TrackChange, TrackResult},
     spec::wrong_track,
 };
-use andante_machine::sort::SharedSort as _;
 use andante_macros::boxed;
 use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TrackFilter};
 use tokio::time::Instant;
@@ -136,7 +135,7 @@ pub async fn put(
             TrackResult::Invalid | TrackResult::Removed | TrackResult::Unspecified => return Err(ApiError::Internal),
         }
     }
-    response.failures.shared_sort_by_key(|failure| failure.index);
+    response.failures.sort_by_key(|failure| failure.index);
     Ok(response)
 }
 

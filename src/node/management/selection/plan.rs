@@ -18,7 +18,6 @@ use andante_campaign::{
     proto::{Spec, Update},
     version::Version,
 };
-use andante_machine::sort::SharedSort as _;
 
 use super::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
 
@@ -259,7 +258,7 @@ impl<'a> Draft<'a> {
         let mut admitted: BTreeSet<String> = self.after.artists(month).into_iter().map(str::to_owned).collect();
         // The artists with the most tracks get carriers first.
         let mut groups = Vec::from_iter(by_artist);
-        groups.shared_sort_by_key(|(_, tracks)| Reverse(tracks.len()));
+        groups.sort_by_key(|(_, tracks)| Reverse(tracks.len()));
         let mut sharing = 0;
         for (mut artist, tracks) in groups {
             let has_carrier = self.by_artist.contains_key(&artist) || !self.is_crowded();

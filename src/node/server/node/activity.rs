@@ -25,7 +25,6 @@ use andante_cluster::{
     env::{Blocking, Clock, Env},
     host::{Host, Leadership},
 };
-use andante_machine::sort::CollectMap as _;
 use andante_macros::{boxed, grpc_service};
 use andante_router::topology::Topology;
 use andante_status::activity::{self, Activity, PERIOD_MS, Recording, Sample, View};
@@ -107,8 +106,8 @@ impl Recorder {
             Leadership::Follower { .. } => None,
         });
         let view = View {
-            away_ms: directory.nodes.keys().filter_map(away).collect_map(),
-            terms: terms.collect_map(),
+            away_ms: directory.nodes.keys().filter_map(away).collect(),
+            terms: terms.collect(),
             disk_low: host.disk_low(),
             clock_untrusted,
             actor_failures: self.metrics.actor_restarts.get(),
@@ -221,7 +220,7 @@ impl Node {
             (node, record.map(|record| activity::on_clock(record, self.wall_ms())))
         };
         let reads: Vec<_> = directory.members().map(|(node, _)| node).map(read).collect();
-        let nodes = join_all(reads).await.into_iter().collect_map();
+        let nodes = join_all(reads).await.into_iter().collect();
         activity::merge(&directory, &nodes, self.wall_ms())
     }
 

@@ -3,7 +3,6 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use andante_actor::shard::{Role, Shard};
-use andante_machine::sort::SharedSort as _;
 
 const NAMED_MAX: usize = 5;
 
@@ -32,7 +31,7 @@ pub(super) fn describe(shard: &Shard) -> Vec<String> {
 fn shares(work: BTreeMap<Box<str>, u64>) -> String {
     let total: u64 = work.values().sum();
     let mut ranked = Vec::from_iter(work);
-    ranked.shared_sort_by_key(|(_, work)| Reverse(*work));
+    ranked.sort_by_key(|(_, work)| Reverse(*work));
     let share = |(name, work): &(Box<str>, u64)| format!("{name:?} ({:.0} %)", 100.0 * *work as f64 / total as f64);
     Vec::from_iter(ranked.iter().take(NAMED_MAX).map(share)).join(", ")
 }

@@ -14,7 +14,6 @@ use andante_base::{
     },
 };
 use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
-use andante_machine::sort::CollectMap as _;
 use andante_macros::grpc_service;
 use andante_router::topology::Topology;
 use andante_status::{Condition, Difference, agrees, differences};
@@ -116,7 +115,7 @@ impl OwnCondition {
             let answer = timeout_at(deadline, client.read_condition(request)).await.ok()?.ok()?;
             Some((node, answer.into_inner()))
         });
-        join_all(asked).await.into_iter().flatten().collect_map()
+        join_all(asked).await.into_iter().flatten().collect()
     }
 }
 

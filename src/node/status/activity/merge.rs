@@ -11,7 +11,6 @@ use andante_cluster::{
     NodeId,
     directory::{Directory, Operation, OperationState, OperationStep},
 };
-use andante_machine::sort::SharedSort as _;
 
 use super::{Activity, EVENTS_KEPT_MS, EVENTS_MAX, Kind, PERIOD_MS, event, hour_start_ms, period_start_ms};
 use crate::operation::{asked_for, because, title};
@@ -43,7 +42,7 @@ pub fn merge(directory: &Directory, nodes: &Records, now_ms: u64) -> v1::GetActi
     let mut events = seen_by_nodes(records());
     events.extend(directory.operations.values().flat_map(|operation| operation_events(operation)));
     events.retain(|event| now_ms.saturating_sub(event.at_ms) < EVENTS_KEPT_MS);
-    events.shared_sort_by_key(|event| event.at_ms);
+    events.sort_by_key(|event| event.at_ms);
     let latest = events.split_off(events.len().saturating_sub(EVENTS_MAX)).into_iter();
     let shown = |Event { at_ms, kind, node_id, text, .. }| v1::ClusterEvent { at_ms, kind, node_id, text };
     v1::GetActivityResponse {
@@ -116,7 +115,7 @@ fn node(record: &Activity, now_ms: u64) -> v1::NodeActivity {
 fn seen_by_nodes<'a>(records: impl Iterator<Item = &'a Activity>) -> Vec<Event> {
     let mut seen: Vec<(&Event, NodeId)> =
         records.flat_map(|record| record.events.iter().map(|event| (event, record.node_id))).collect();
-    seen.shared_sort_by_key(|(event, _)| event.at_ms);
+    seen.sort_by_key(|(event, _)| event.at_ms);
     let mut changes = BTreeSet::new();
     seen.retain(|(event, _)| event.change == 0 || changes.insert((event.kind, event.change)));
 

@@ -14,7 +14,6 @@ use andante_api::v1::{self, OperationKind, OperationState};
 use andante_client::{CallError, Client};
 use andante_cluster::directory::SEVERAL_NODES;
 use andante_files::value;
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
     connect::{Common, new_request_id},
     failure::{Failure, REFUSED},
@@ -474,7 +473,7 @@ pub(super) async fn events(args: Events) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.common.json);
     let operations = list(&args.common.client()?, false).await?;
     let mut events: Vec<Event> = operations.iter().flat_map(OperationView::events).collect();
-    events.shared_sort_by_key(|event| event.at_ms);
+    events.sort_by_key(|event| event.at_ms);
     let events = events.split_off(events.len().saturating_sub(args.last as usize));
     output.result(&events, |events| {
         if events.is_empty() {

@@ -4,7 +4,6 @@ use std::{cmp::Reverse, path::PathBuf, process::ExitCode};
 
 use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
 use andante_cluster::{env::Env, host::offline};
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
     failure::{Failure, REFUSED},
     look::{bar, counted, money, table},
@@ -211,7 +210,7 @@ fn replica_table(report: &Report) -> Table {
 
 fn held_back_table(held_back: &[CampaignReport]) -> Table {
     let mut most: Vec<&CampaignReport> = held_back.iter().collect();
-    most.shared_sort_by_key(|campaign| Reverse(campaign.micros));
+    most.sort_by_key(|campaign| Reverse(campaign.micros));
     let mut table = table(["campaign", "held back", "until"]);
     for CampaignReport { campaign, micros, until_ms } in most.iter().take(SHOWN_MAX) {
         table.add_row([campaign.clone(), money(*micros), time::show(*until_ms)]);

@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse, Load, NodeStatus, Remark};
 use andante_base::finding::Kind;
 use andante_client::{CallError, Client};
-use andante_machine::sort::SharedSort as _;
 use andante_status::RECOVER;
 use andante_ui_shared::{
     connect::Common,
@@ -93,7 +92,7 @@ async fn ask_members(clients: Vec<&Client>) -> Result<GetClusterStatusResponse, 
         }
     }
     // An error such as an invalid token is more useful than "connection refused", so it is sorted last and returned.
-    errors.shared_sort_by_key(|error| !error.transient());
+    errors.sort_by_key(|error| !error.transient());
     merged(unavailable).ok_or_else(|| errors.pop().expect("there is at least one address"))
 }
 

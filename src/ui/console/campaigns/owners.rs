@@ -7,7 +7,6 @@ use andante_api::v1::{
 };
 use andante_client::CallError;
 use andante_files::value::{clean, fold};
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
     failure::Failure,
     report::{self, Report, due_micros},
@@ -142,7 +141,7 @@ fn by_due<'a>(visit: &Visit, sums: &'a BTreeMap<String, Sum>) -> (Vec<&'a str>, 
     let skipped = visit.query.get("after").parse().unwrap_or(0);
     let search = fold(visit.query.get("search"));
     let mut all: Vec<_> = sums.iter().filter(|(name, sum)| sum.has_money && fold(name).contains(&search)).collect();
-    all.shared_sort_by_key(|(_, sum)| Reverse(sum.due_micros));
+    all.sort_by_key(|(_, sum)| Reverse(sum.due_micros));
     let names = all.iter().skip(skipped).take(PAGE_OWNERS).map(|(name, _)| name.as_str()).collect();
     let next = skipped.saturating_add(PAGE_OWNERS);
     (names, (next < all.len()).then(|| next.to_string()))

@@ -3,7 +3,6 @@
 use std::{cmp::Reverse, ops::Range};
 
 use andante_api::v1::{ReportDimension, ReportRow, ReportRowKind};
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::report::group;
 use askama::Template;
 
@@ -61,7 +60,7 @@ pub(super) struct Outcomes {
 impl<'a> Results<'a> {
     pub(super) fn new(by: ReportDimension, rows: &'a [ReportRow], unit: Unit<'a>) -> Self {
         let mut ranked: Vec<&ReportRow> = rows.iter().filter(|row| row.kind() != ReportRowKind::Adjustment).collect();
-        ranked.shared_sort_by_key(|row| {
+        ranked.sort_by_key(|row| {
             let figures = row.figures.unwrap_or_default();
             (row.kind() != ReportRowKind::Named, Reverse((figures.streams, figures.saves, amounts(&figures, unit).0)))
         });

@@ -11,7 +11,6 @@ use andante_api::{
 use andante_base::calendar;
 use andante_campaign::limits::TRACKS_MAX;
 use andante_files::value::money_text;
-use andante_machine::sort::SharedSort as _;
 use andante_rules::{
     review::{Review, review_new, review_update, setting_changes},
     terms::complete,
@@ -247,7 +246,7 @@ impl Draft {
             Ok(_) => {}
             Err(violations) => add_violations(&mut errors, &violations),
         }
-        errors.entries.shared_sort_by_key(|(name, _)| SETTINGS.iter().position(|setting| setting.option == *name));
+        errors.entries.sort_by_key(|(name, _)| SETTINGS.iter().position(|setting| setting.option == *name));
         Err(errors)
     }
 

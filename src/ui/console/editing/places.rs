@@ -3,7 +3,6 @@
 use std::sync::LazyLock;
 
 use andante_base::calendar;
-use andante_machine::sort::SharedSort as _;
 
 /// The code and the English name of each market, sorted by name. Most names are those of the time zone database, which
 /// is in the public domain.
@@ -21,7 +20,7 @@ static ZONES: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
         let city = name.rsplit('/').next().unwrap_or_default().replace('_', " ");
         zones.push((name.to_owned(), format!("{city} ({area})")));
     }
-    zones.shared_sort_by(|one, other| one.1.cmp(&other.1));
+    zones.sort_by(|one, other| one.1.cmp(&other.1));
     zones.insert(0, ("UTC".to_owned(), "UTC".to_owned()));
     zones
 });

@@ -11,7 +11,6 @@ use andante_api::{
     v1::{self, CampaignState, ImportCampaignsRequest, ImportCampaignsResponse, ImportFailure},
 };
 use andante_client::{CallError, Client};
-use andante_machine::sort::SharedSort as _;
 use checked::Past;
 use indicatif::ProgressBar;
 use kept::Kept;
@@ -134,7 +133,7 @@ pub async fn carry_out(client: &Client, checked: Checked, dry_run: bool, output:
             format!("the import stopped after it had changed {}: {failure}", counted(changed, "campaign")),
         ),
     })?;
-    imported.skipped.shared_sort_by_key(|skipped| skipped.index);
+    imported.skipped.sort_by_key(|skipped| skipped.index);
     // Who imports the same file each night has read them.
     if imported.result.created + imported.result.updated > 0 {
         imported.warnings.extend(doubts);
@@ -295,7 +294,7 @@ fn merge(whole: &mut ImportCampaignsResponse, part: ImportCampaignsResponse, ind
     for failure in failures {
         fail(whole, ImportFailure { index: index(failure.index), ..failure });
     }
-    whole.failures.shared_sort_by_key(|failure| failure.index);
+    whole.failures.sort_by_key(|failure| failure.index);
     let changes = changes.into_iter().map(|change| v1::ImportChange { index: index(change.index), ..change });
     let room = TOLD_MAX.saturating_sub(whole.changes.len());
     whole.changes.extend(changes.take(room));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use andante_api::v1::{GetTracksRequest, PutTracksResponse, StoppedPromotion, Track, TrackUpdate};
 use andante_client::{CallError, Client};
-use andante_machine::sort::SharedSort as _;
 use andante_rules::register::{self, READ_MAX};
 use serde::{Serialize, Serializer};
 
@@ -111,7 +110,7 @@ impl RightsChanges {
     pub fn lines(&self) -> Vec<String> {
         let name = |owner: &str| if owner.is_empty() { "nobody".to_owned() } else { format!("{owner:?}") };
         let mut moved = Vec::from_iter(&self.owner_changes);
-        moved.shared_sort_by_key(|(_, group)| std::cmp::Reverse(group.tracks));
+        moved.sort_by_key(|(_, group)| std::cmp::Reverse(group.tracks));
         let line = |((from, to), group): &(&(String, String), &Group)| {
             group.line(&format!("the owner changes from {} to {}", name(from), name(to)))
         };

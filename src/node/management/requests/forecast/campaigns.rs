@@ -13,7 +13,6 @@ use andante_campaign::{
     proto::{self, Caller, Spec},
     spec::is_name,
 };
-use andante_machine::sort::SharedSort as _;
 use andante_macros::boxed;
 use andante_rules::register::Lookup;
 use tokio::time::{Duration, Instant};
@@ -251,7 +250,7 @@ fn loss(asker: Asker<'_>, forecast: &Forecast) -> v1::ForecastLoss {
     let unit = if asker.is_bound() { 10f64.powf(others.max(10.0).log10().floor()) } else { 1.0 };
     let plays = campaigns.iter().map(|loss| loss.plays).sum::<u64>() + ((others / unit).round() * unit) as u64;
     campaigns.retain(|loss| loss.plays > 0);
-    campaigns.shared_sort_by(|one, other| other.plays.cmp(&one.plays).then_with(|| one.name.cmp(&other.name)));
+    campaigns.sort_by(|one, other| other.plays.cmp(&one.plays).then_with(|| one.name.cmp(&other.name)));
     campaigns.truncate(LOSERS_MAX);
     v1::ForecastLoss { plays, campaigns }
 }

@@ -8,7 +8,6 @@ use andante_campaign::{
     proto::{Spec, Track},
     token::track_key,
 };
-use andante_machine::sort::SharedSort as _;
 use andante_rules::register::{self, Lookup};
 
 use super::{Asker, without_traffic};
@@ -214,7 +213,7 @@ impl<'a> Tracks<'a> {
     /// The tracks that get the most plays.
     pub(super) fn best(&self, lookup: &Lookup, count: usize) -> Vec<v1::TrackForecast> {
         let mut best: Vec<_> = self.predicted.iter().copied().filter(|(_, track)| track.plays >= 0.5).collect();
-        best.shared_sort_by(|one, other| other.1.plays.total_cmp(&one.1.plays));
+        best.sort_by(|one, other| other.1.plays.total_cmp(&one.1.plays));
         let shown = |(id, track): (&String, &TrackPrediction)| {
             let known = self.known(lookup, id);
             v1::TrackForecast {

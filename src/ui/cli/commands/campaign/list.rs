@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use andante_api::v1::{Campaign, CampaignOrder};
 use andante_base::feature;
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
     campaign::{
         list::{Filter, PAGE_SIZE, Pages, counts_plays, explanation, pace, progress, share_of_plan},
@@ -111,7 +110,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
         }
         campaigns.extend(page);
         if is_sorted {
-            campaigns.shared_sort_by(|one, other| share_of_plan(one).total_cmp(&share_of_plan(other)));
+            campaigns.sort_by(|one, other| share_of_plan(one).total_cmp(&share_of_plan(other)));
             campaigns.truncate(kept);
         }
     }

@@ -3,7 +3,6 @@
 use std::{cmp::Reverse, convert::Infallible, path::PathBuf, time::Duration};
 
 use andante_ingest::{Counts, FileCounts, Monitor, Notice, Tally};
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::{
     look::{self, bar, counted, first_of, in_line, mb, money},
     output::Output,
@@ -129,7 +128,7 @@ impl View {
 
 fn other_words(counts: &Counts) -> String {
     let mut words = Vec::from_iter(&counts.other_words.0);
-    words.shared_sort_by_key(|(_, rows)| Reverse(**rows));
+    words.sort_by_key(|(_, rows)| Reverse(**rows));
     let words: Vec<String> =
         words.iter().map(|(word, rows)| format!("{word:?} ({})", counted(**rows, "row"))).collect();
     if words.is_empty() { String::new() } else { format!("\nThe kind * stood for {}.", first_of(&words, WORDS_SHOWN)) }

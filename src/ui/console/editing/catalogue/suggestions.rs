@@ -3,7 +3,6 @@
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use andante_api::v1::{SuggestTracksRequest, SuggestTracksResponse};
-use andante_machine::sort::SharedSort as _;
 use andante_ui_shared::forecast::{about, is_known, length};
 use axum::http::StatusCode;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -64,7 +63,7 @@ impl Suggestions {
             Err(_) => return Self { note: "No suggestions are available at the moment.".into(), ..Self::default() },
         };
         let mut ranked: Vec<_> = answer.tracks.iter().zip(gains).collect();
-        ranked.shared_sort_by_key(|(_, gain)| Reverse(*gain));
+        ranked.sort_by_key(|(_, gain)| Reverse(*gain));
         let mut rows = Vec::new();
         for (track, gain) in ranked {
             let title = if track.title.is_empty() { &track.track_id } else { &track.title };

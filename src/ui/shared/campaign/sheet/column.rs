@@ -2,7 +2,6 @@
 
 use andante_api::settings::{Kind, SETTINGS, Setting};
 use andante_files::{name::is_same, sheet::Choice, table::column_name};
-use andante_machine::sort::SharedSort as _;
 
 use super::{Reading, amount};
 use crate::isrcs::tracks_are_ids_beside;
@@ -242,7 +241,7 @@ impl Reading {
 /// The settings in the order of an export's columns.
 pub(super) fn exported() -> impl Iterator<Item = &'static Setting> {
     let mut settings = Vec::from_iter(SETTINGS);
-    settings.shared_sort_by_key(|setting| setting.position);
+    settings.sort_by_key(|setting| setting.position);
     settings.into_iter()
 }
 

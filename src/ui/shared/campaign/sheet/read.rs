@@ -19,7 +19,6 @@ use andante_files::{
     table::{Row, Table, blank_title, column_name},
     value,
 };
-use andante_machine::sort::SharedSort as _;
 use clap::ValueEnum;
 
 use super::{
@@ -222,7 +221,7 @@ impl Reader<'_> {
         let mut order: Vec<usize> = (0..self.columns.len())
             .filter(|at| !matches!(self.columns[*at], Column::Skipped | Column::Isrcs))
             .collect();
-        order.shared_sort_by_key(|at| !self.columns[*at].holds("time_zone"));
+        order.sort_by_key(|at| !self.columns[*at].holds("time_zone"));
         for at in order {
             let placed = |why: String, names: &[String]| format!("line {}, {}: {why}", row.line, names[at]);
             let text = shown::text(&row.fields[at], traits.of(row.line, at), self.columns[at], row.line, self.findings)

@@ -8,7 +8,6 @@ use std::{
 use andante_api::settings;
 use andante_campaign::{limits::TRACKS_MAX, token::campaign_key};
 use andante_files::value;
-use andante_machine::sort::SharedSort as _;
 
 use super::{Findings, filler::DASHES};
 use crate::{isrcs::Pair, json::Given};
@@ -98,7 +97,7 @@ impl Joiner {
     /// The campaigns that still wait at the end, because the last row with their name was not a campaign.
     pub(super) fn rest(&mut self, findings: &mut Findings) -> Vec<Given> {
         let mut rest: Vec<Waiting> = self.waiting.drain().map(|(_, waiting)| waiting).collect();
-        rest.shared_sort_by_key(|waiting| waiting.campaign.line);
+        rest.sort_by_key(|waiting| waiting.campaign.line);
         rest.into_iter().flat_map(|waiting| waiting.finish(findings)).collect()
     }
 }
