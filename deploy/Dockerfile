@@ -23,7 +23,7 @@ VOLUME ["/data"]
 # `andante demo` writes its report to the working directory.
 WORKDIR /data
 # The ports are for clients, for metrics and health checks, and for other nodes. By default the node listens on the
-# container's loopback address, which published ports do not reach. See "Install the program" in deploy/install.md.
+# container's loopback address, which published ports do not reach. See src/docs/operate/install.md.
 EXPOSE 7400 7401 7402
 ENTRYPOINT ["/andante"]
 CMD ["node"]

@@ -1,5 +1,5 @@
 # A cluster of three nodes, one in each zone. It needs Kubernetes 1.30 or newer for preStop.sleep. Form the cluster with
-# form.yaml first, as described under "On Kubernetes" in deploy/install.md.
+# form.yaml first, as described in src/docs/operate/kubernetes.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -82,7 +82,7 @@ spec:
   # Pods must start in parallel, because after a full outage no node is ready until a majority is running.
   podManagementPolicy: Parallel
   # The whole cluster must be healthy before the next node restarts, and a probe of one pod cannot check that. Roll out
-  # a new version by hand, as described under "Restart all nodes" in deploy/install.md.
+  # a new version by hand, as described in src/docs/operate/kubernetes.md.
   updateStrategy: { type: OnDelete }
   selector:
     matchLabels: { app.kubernetes.io/name: andante }
@@ -156,7 +156,7 @@ spec:
               # gracefully.
               sleep: { seconds: 5 }
           # The limit covers half a million campaigns with a year of history. Raise the request to what your nodes need,
-          # as described under "Memory and disk" in deploy/install.md.
+          # as described in src/docs/reference/sizing.md.
           resources:
             requests: { cpu: "1", memory: 1Gi }
             limits: { memory: 8Gi }
@@ -173,7 +173,7 @@ spec:
         - name: temporary
           emptyDir: { sizeLimit: 2Gi }
         # The secret must contain a join token, but it may have expired. Only a node with an empty volume needs a valid
-        # one. See "Join a node" in deploy/install.md.
+        # one. See src/docs/operate/kubernetes.md.
         - name: secrets
           secret: { secretName: andante, defaultMode: 0440 }
   volumeClaimTemplates:
@@ -185,7 +185,7 @@ spec:
           requests: { storage: 20Gi }
 ---
 # When machines are drained, only one pod is evicted at a time. The next one follows as soon as the previous one has
-# started, although it may still be catching up. See "On Kubernetes" in deploy/install.md.
+# started, although it may still be catching up. See src/docs/operate/kubernetes.md.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

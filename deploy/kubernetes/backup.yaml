@@ -1,5 +1,5 @@
-# Makes a backup every hour. Set the target, and give the service account access to the bucket, as described under "On
-# Kubernetes" in deploy/backup.md. Then add this file to the resources in kustomization.yaml.
+# Makes a backup every hour. Set the target, and give the service account access to the bucket, as described in
+# src/docs/operate/kubernetes.md. Then add this file to the resources in kustomization.yaml.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,5 +1,5 @@
 # Exports the feed as Parquet files. Set the target, store a token and give the service account access to the bucket, as
-# described in src/docs/data.md. Then add this file to the resources in kustomization.yaml.
+# described in src/docs/integrate/export.md. Then add this file to the resources in kustomization.yaml.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

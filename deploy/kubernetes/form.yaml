@@ -1,5 +1,5 @@
-# Forms the cluster on the volume that andante-0 will use later. Apply it only once, as described under "On Kubernetes"
-# in deploy/install.md. The node listens only on loopback, so `kubectl exec` can fetch the first secrets without a
+# Forms the cluster on the volume that andante-0 will use later. Apply it only once, as described in
+# src/docs/operate/kubernetes.md. The node listens only on loopback, so `kubectl exec` can fetch the first secrets without a
 # token.
 apiVersion: v1
 kind: Namespace
@@ -39,7 +39,7 @@ spec:
     - name: andante
       image: andante
       env:
-        # The number of shards cannot be changed after this first start. See "Shards" in deploy/install.md.
+        # The number of shards cannot be changed after this first start. See src/docs/reference/sizing.md.
         - name: ANDANTE_SHARDS
           value: "16"
       readinessProbe:

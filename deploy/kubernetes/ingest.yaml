@@ -1,5 +1,5 @@
 # Bills a play log from a bucket. Set the source and the mapping, store a token and let the service account read the
-# bucket, as described in src/docs/play-logs.md. Then add this file to the resources in kustomization.yaml.
+# bucket, as described in src/docs/integrate/play-logs.md. Then add this file to the resources in kustomization.yaml.
 # The token belongs in the key `ingest-token` of the secret `andante-ingest-token`.
 apiVersion: v1
 kind: ServiceAccount

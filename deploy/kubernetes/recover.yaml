@@ -1,5 +1,5 @@
-# Turns one surviving volume into a cluster of its own, after most volumes are permanently lost. Follow "Recover on
-# Kubernetes" in deploy/backup.md, and never add this file to kustomization.yaml.
+# Turns one surviving volume into a cluster of its own, after most volumes are permanently lost. Follow
+# src/docs/operate/kubernetes.md, and never add this file to kustomization.yaml.
 apiVersion: v1
 kind: Pod
 metadata:

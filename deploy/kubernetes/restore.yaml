@@ -1,4 +1,4 @@
-# Restores the newest backup from a bucket into a new cluster. Follow "Restore on Kubernetes" in deploy/backup.md, and
+# Restores the newest backup from a bucket into a new cluster. Follow src/docs/operate/kubernetes.md, and
 # never add this file to kustomization.yaml.
 apiVersion: v1
 kind: Pod
@@ -36,7 +36,7 @@ spec:
   containers:
     - name: restore
       image: andante
-      # Add --dry-run, --paused or --hold-back here. See "What happens to the money" in deploy/backup.md.
+      # Add --dry-run, --paused or --hold-back here. See "What happens to the money" in src/docs/operate/backup.md.
       args: [backup, restore, /staging/backup]
       env:
         - { name: ANDANTE_ADDR, value: "andante.andante.svc:7400" }

@@ -1,4 +1,4 @@
-# Serve-only nodes under an autoscaler, beside the cluster of andante.yaml. See "Add serve-only nodes" in deploy/shards.md.
+# Serve-only nodes under an autoscaler, beside the cluster of andante.yaml. See src/docs/operate/nodes.md.
 # Their pods have a name of their own. That keeps them out of the voters' disruption budget and Prometheus job.
 #
 # Give clients both names, andante-clients.andante.svc:7400 and andante-serve.andante.svc:7400.

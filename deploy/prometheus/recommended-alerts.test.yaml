@@ -32,14 +32,14 @@ tests:
           - exp_labels: { job: andante, severity: critical }
             exp_annotations:
               summary: "Prometheus cannot reach several nodes of Andante, or none at all"
-              runbook: deploy/alerts.md#andanteunreachable
+              runbook: src/docs/operate/alerts.md#andanteunreachable
       - alertname: AndanteUnreachable
         eval_time: 20m
         exp_alerts:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: "Prometheus cannot reach several nodes of Andante, or none at all"
-              runbook: deploy/alerts.md#andanteunreachable
+              runbook: src/docs/operate/alerts.md#andanteunreachable
 
   - name: findings fire until their remedy
     interval: 1m
@@ -61,46 +61,46 @@ tests:
           - exp_labels: { job: andante, kind: funnel_stopped, severity: critical }
             exp_annotations:
               summary: "Promotion or billing has stopped: funnel_stopped"
-              runbook: deploy/alerts.md#andantepromotionstops
+              runbook: src/docs/operate/alerts.md#andantepromotionstops
       - alertname: AndanteClusterInDanger
         eval_time: 2m
         exp_alerts:
           - exp_labels: { job: andante, kind: disk_low, severity: critical }
             exp_annotations:
               summary: "The cluster is in danger: disk_low"
-              runbook: deploy/alerts.md#andanteclusterindanger
+              runbook: src/docs/operate/alerts.md#andanteclusterindanger
       - alertname: AndantePlayLogsStall
         eval_time: 6m
         exp_alerts:
           - exp_labels: { job: andante-ingest, instance: logs, severity: critical }
             exp_annotations:
               summary: "The reader of play logs on logs is down or waiting, so plays are not billed"
-              runbook: deploy/alerts.md#andanteplaylogsstall
+              runbook: src/docs/operate/alerts.md#andanteplaylogsstall
       - alertname: AndanteClusterDegraded
         eval_time: 11m
         exp_alerts:
           - exp_labels: { job: andante, kind: under_replicated, severity: warning }
             exp_annotations:
               summary: "The cluster may not survive another failure: under_replicated"
-              runbook: deploy/alerts.md#andanteclusterdegraded
+              runbook: src/docs/operate/alerts.md#andanteclusterdegraded
           - exp_labels: { job: andante, kind: not_scraped, severity: warning }
             exp_annotations:
               summary: "The cluster may not survive another failure: not_scraped"
-              runbook: deploy/alerts.md#andanteclusterdegraded
+              runbook: src/docs/operate/alerts.md#andanteclusterdegraded
       - alertname: AndanteNeedsAttention
         eval_time: 6m
         exp_alerts:
           - exp_labels: { job: andante, kind: funnel_doubtful, severity: warning }
             exp_annotations:
               summary: "Andante needs attention: funnel_doubtful"
-              runbook: deploy/alerts.md#andanteneedsattention
+              runbook: src/docs/operate/alerts.md#andanteneedsattention
       - alertname: AndanteCampaignsLag
         eval_time: 35m
         exp_alerts:
           - exp_labels: { job: andante, kind: behind, severity: info }
             exp_annotations:
               summary: "2 campaign(s) need attention (behind)"
-              runbook: deploy/alerts.md#andantecampaignslag
+              runbook: src/docs/operate/alerts.md#andantecampaignslag
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 50m, exp_samples: [] }
 
@@ -119,14 +119,14 @@ tests:
           - exp_labels: { job: andante, kind: operation_open, severity: warning }
             exp_annotations:
               summary: "Some work on the cluster has been unfinished for six hours: operation_open"
-              runbook: deploy/alerts.md#andanteleftunfinished
+              runbook: src/docs/operate/alerts.md#andanteleftunfinished
       - alertname: AndanteNeedsAttention
         eval_time: 1h
         exp_alerts:
           - exp_labels: { job: andante-ingest, kind: play_logs_rejected, severity: warning }
             exp_annotations:
               summary: "Andante needs attention: play_logs_rejected"
-              runbook: deploy/alerts.md#andanteneedsattention
+              runbook: src/docs/operate/alerts.md#andanteneedsattention
       - alertname: AndanteNeedsAttention
         eval_time: 20h
       - alertname: AndanteNeedsAttention
@@ -135,4 +135,4 @@ tests:
           - exp_labels: { job: andante-ingest, kind: play_logs_empty, severity: warning }
             exp_annotations:
               summary: "Andante needs attention: play_logs_empty"
-              runbook: deploy/alerts.md#andanteneedsattention
+              runbook: src/docs/operate/alerts.md#andanteneedsattention

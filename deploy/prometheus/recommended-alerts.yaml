@@ -1,5 +1,5 @@
 # The eight recommended alerts for Andante. They expect one cluster in a Prometheus job named `andante`. Most of them
-# follow the findings of `andante cluster status`, which gives the details. deploy/alerts.md has a runbook for each.
+# follow the findings of `andante cluster status`, which gives the details. src/docs/operate/alerts.md has a runbook for each.
 #
 # To link each rule to its runbook in your copy of that page:
 #   sed 's,runbook: ,runbook_url: https://git.example/andante/blob/main/,' deploy/prometheus/recommended-alerts.yaml
@@ -26,7 +26,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Prometheus cannot reach several nodes of Andante, or none at all"
-          runbook: deploy/alerts.md#andanteunreachable
+          runbook: src/docs/operate/alerts.md#andanteunreachable
 
       - alert: AndantePromotionStops
         expr: max by (job, kind) (andante_status_findings{kind=~"funnel_stopped|calls_fail|reports_stopped|supervisor_restarts"}) > 0
@@ -34,7 +34,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Promotion or billing has stopped: {{ $labels.kind }}"
-          runbook: deploy/alerts.md#andantepromotionstops
+          runbook: src/docs/operate/alerts.md#andantepromotionstops
 
       - alert: AndanteClusterInDanger
         expr: >-
@@ -46,7 +46,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The cluster is in danger: {{ $labels.kind }}"
-          runbook: deploy/alerts.md#andanteclusterindanger
+          runbook: src/docs/operate/alerts.md#andanteclusterindanger
 
       - alert: AndantePlayLogsStall
         expr: andante_ingest_waiting_seconds > 0 or up{job="andante-ingest"} == 0
@@ -54,7 +54,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The reader of play logs on {{ $labels.instance }} is down or waiting, so plays are not billed"
-          runbook: deploy/alerts.md#andanteplaylogsstall
+          runbook: src/docs/operate/alerts.md#andanteplaylogsstall
 
       - alert: AndanteClusterDegraded
         expr: >-
@@ -71,7 +71,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The cluster may not survive another failure: {{ $labels.kind }}"
-          runbook: deploy/alerts.md#andanteclusterdegraded
+          runbook: src/docs/operate/alerts.md#andanteclusterdegraded
 
       - alert: AndanteNeedsAttention
         # Rows of play logs without a token are left out, because most plays are not promoted.
@@ -96,7 +96,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Andante needs attention: {{ $labels.kind }}"
-          runbook: deploy/alerts.md#andanteneedsattention
+          runbook: src/docs/operate/alerts.md#andanteneedsattention
 
       - alert: AndanteLeftUnfinished
         expr: max by (job, kind) (andante_status_findings{kind=~"operation_open|shard_moving|node_cordoned|restoring"}) > 0
@@ -104,7 +104,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Some work on the cluster has been unfinished for six hours: {{ $labels.kind }}"
-          runbook: deploy/alerts.md#andanteleftunfinished
+          runbook: src/docs/operate/alerts.md#andanteleftunfinished
 
       - alert: AndanteCampaignsLag
         # Only a shard's leader counts its campaigns. The maximum bridges the seconds in which a new leader counts them.
@@ -113,4 +113,4 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "{{ $value }} campaign(s) need attention ({{ $labels.kind }})"
-          runbook: deploy/alerts.md#andantecampaignslag
+          runbook: src/docs/operate/alerts.md#andantecampaignslag

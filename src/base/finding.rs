@@ -6,7 +6,7 @@ use crate::records::Finding;
 
 macro_rules! kinds {
     ($($kind:ident = $name:literal,)+) => {
-        /// What a finding is about. `deploy/alerts.md` lists the kinds.
+        /// What a finding is about. `src/docs/operate/alerts.md` lists the kinds.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Kind {
             $(#[doc = $name] $kind,)+

@@ -7,7 +7,7 @@ import andante.v1.Placement;
 import java.time.Duration;
 import java.util.List;
 
-/** The ranker of {@code src/docs/testing.md} in Java. {@code tests/system/own_ranker.rs} runs it under faults. */
+/** The ranker of {@code src/docs/integrate/testing.md} in Java. {@code tests/system/own_ranker.rs} runs it under faults. */
 final class CheckedRanker {
     public static void main(String[] args) throws Exception {
         try (Client client = Client.connectPlain(List.of(System.getenv("ANDANTE_ADDR").split(",")));

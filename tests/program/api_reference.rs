@@ -1,4 +1,4 @@
-//! Generates the API reference, `src/docs/api.md`, from the `.proto` files, the table of roles and the error reasons.
+//! Generates the API reference, `src/docs/reference/api.md`, from the `.proto` files, the table of roles and the error reasons.
 //! Only the introduction above the table of contents is written by hand.
 //!
 //! To write the page again: `ANDANTE_GENERATE=1 cargo test --test program api_reference`
@@ -190,7 +190,7 @@ fn generated() -> String {
 
 #[test]
 fn the_page_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/docs/api.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/docs/reference/api.md");
     let page = fs::read_to_string(&path).expect("the page exists");
     let (introduction, _) = page.split_once(CONTENTS).expect("the page has a table of contents");
     let current = format!("{introduction}{}", generated());

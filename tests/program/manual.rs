@@ -42,7 +42,7 @@ fn cluster_settings() -> String {
             Kind::CountOrNone(max) => format!("0 to {max}"),
             Kind::Switch => "true or false".to_owned(),
             Kind::Zones => "up to 64 zones".to_owned(),
-            Kind::SetupItems => "[items of the set-up](install.md#finish-the-set-up)".to_owned(),
+            Kind::SetupItems => "[items of the set-up](../operate/install.md#finish-the-set-up)".to_owned(),
             Kind::Currency => "an ISO 4217 code".to_owned(),
         };
         let default = setting.get(&ClusterSettings::default());
@@ -59,11 +59,11 @@ fn ingest_metrics() -> String {
 #[test]
 fn tables_are_printed_from_the_code() {
     let tables = [
-        ("deploy/README.md", "exit codes", exit_code::markdown()),
-        ("deploy/configuration.md", "configuration", config::markdown()),
-        ("deploy/alerts.md", "metrics", Metrics::new().markdown()),
-        ("deploy/configuration.md", "cluster settings", cluster_settings()),
-        ("src/docs/play-logs.md", "metrics", ingest_metrics()),
+        ("src/docs/reference/configuration.md", "exit codes", exit_code::markdown()),
+        ("src/docs/reference/configuration.md", "configuration", config::markdown()),
+        ("src/docs/reference/metrics.md", "metrics", Metrics::new().markdown()),
+        ("src/docs/reference/configuration.md", "cluster settings", cluster_settings()),
+        ("src/docs/reference/metrics.md", "metrics of ingest", ingest_metrics()),
     ];
     let write = std::env::var_os("ANDANTE_GENERATE").is_some();
     let mut stale = Vec::new();
@@ -86,7 +86,7 @@ fn tables_are_printed_from_the_code() {
 
 #[test]
 fn every_feature_level_has_its_row() {
-    let text = &page("deploy/upgrade.md").text;
+    let text = &page("src/docs/operate/upgrade.md").text;
     (1..=FEATURE_LEVEL).for_each(|level| assert!(text.contains(&format!("\n| {level} | ")), "level {level} lacks"));
 }
 
@@ -117,6 +117,15 @@ fn every_link_leads_somewhere() {
 }
 
 #[test]
+fn the_index_leads_to_every_page_of_the_manual() {
+    let index = &page("src/docs/README.md").text;
+    for path in PAGES.iter().filter_map(|page| page.path.strip_prefix("src/docs/")).filter(|path| *path != "README.md")
+    {
+        assert!(index.contains(&format!("]({path})")), "the index lacks {path}");
+    }
+}
+
+#[test]
 fn every_path_that_is_named_exists() {
     let folders = ["src/", "tests/", "cluster/", "chaos/", "deploy/", ".ci/"];
     for Page { path, text } in PAGES.iter() {
@@ -129,7 +138,14 @@ fn every_path_that_is_named_exists() {
 
 #[test]
 fn the_example_trace_is_one() {
-    let example = page("src/tools/README.md").text.rsplit_once("```csv\n").unwrap().1.split_once("```").unwrap().0;
+    let example = page("src/docs/reference/older-interfaces.md")
+        .text
+        .rsplit_once("```csv\n")
+        .unwrap()
+        .1
+        .split_once("```")
+        .unwrap()
+        .0;
     let input = Box::new(Cursor::new(example.as_bytes().to_vec()));
     let rows: Vec<_> = Reader::new(Path::new("README.md"), input, Format::Csv).unwrap().map(Result::unwrap).collect();
     assert_eq!(rows.len(), 3);
@@ -142,12 +158,15 @@ fn alerts(rules: &str) -> Vec<&str> {
 
 #[test]
 fn every_alert_has_a_section_and_a_test() {
-    for (rules, tests) in [(RECOMMENDED_ALERTS, TESTS_OF_RECOMMENDED_ALERTS), (ALERTS, TESTS_OF_ALERTS)] {
+    for (rules, tests, runbook) in [
+        (RECOMMENDED_ALERTS, TESTS_OF_RECOMMENDED_ALERTS, "src/docs/operate/alerts.md"),
+        (ALERTS, TESTS_OF_ALERTS, "deploy/alerts.md"),
+    ] {
         assert!(!alerts(rules).is_empty());
         for alert in alerts(rules) {
             let section = format!("\n### {alert}\n");
-            assert!(page("deploy/alerts.md").text.contains(&section), "{alert} has no section in deploy/alerts.md");
-            let link = format!("runbook: deploy/alerts.md#{}\n", alert.to_lowercase());
+            assert!(page(runbook).text.contains(&section), "{alert} has no section in {runbook}");
+            let link = format!("runbook: {runbook}#{}\n", alert.to_lowercase());
             assert!(rules.contains(&link), "{alert} does not lead to its section");
             assert!(tests.contains(&format!("- alertname: {alert}\n")), "{alert} is not tested");
         }
@@ -173,7 +192,9 @@ fn eight_alerts_cover_every_finding_that_needs_action() {
     for kind in finding::Kind::ALL {
         let name = kind.name();
         assert_eq!(watched.contains(name), !notes.contains(kind), "{name}");
-        assert!(page("deploy/alerts.md").text.contains(&format!("`{name}`")), "{name} has no remedy");
+        let described_in =
+            if notes.contains(kind) { "src/docs/reference/nodes.md" } else { "src/docs/operate/alerts.md" };
+        assert!(page(described_in).text.contains(&format!("`{name}`")), "{name} is not in {described_in}");
     }
 }
 
@@ -182,7 +203,10 @@ fn every_metric_that_is_named_exists() {
     let metrics = Metrics::new();
     let mut known: BTreeSet<&str> = metrics.descriptions().iter().map(|metric| metric.name.as_str()).collect();
     known.extend(andante_ingest::METRICS.map(|(name, _)| name));
-    let pages = PAGES.iter().filter(|page| page.path.starts_with("deploy/")).map(|page| page.text.as_str());
+    let is_for_operators = |page: &&Page| {
+        ["deploy/", "src/docs/operate/", "src/docs/reference/"].iter().any(|folder| page.path.starts_with(folder))
+    };
+    let pages = PAGES.iter().filter(is_for_operators).map(|page| page.text.as_str());
     let words = pages
         .chain([RECOMMENDED_ALERTS, ALERTS])
         .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));

@@ -18,7 +18,9 @@ pub(crate) struct Page {
 /// All pages.
 pub(crate) static PAGES: LazyLock<Vec<Page>> = LazyLock::new(|| {
     let mut found = vec![repository("README.md")];
-    ["chaos", "cluster", "deploy", "src", "tests"].iter().for_each(|folder| find(&repository(folder), &mut found));
+    [".github", "chaos", "cluster", "deploy", "src", "tests"]
+        .iter()
+        .for_each(|folder| find(&repository(folder), &mut found));
     found.sort();
     let page = |path: &PathBuf| Page {
         path: path.strip_prefix(repository("")).expect("is below the root").display().to_string(),

@@ -1,4 +1,4 @@
-//! What a newcomer reads first is true: the README's tour works as printed, and the guide's tables are complete.
+//! What a newcomer reads first is true: the tour works as printed, and the guide's tables are complete.
 
 use std::{
     fs,
@@ -12,8 +12,8 @@ use andante_testkit::ports::Ports;
 use crate::pages::repository;
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
-const README: &str = include_str!("../../README.md");
-const CAMPAIGNS: &str = include_str!("../../src/docs/campaigns.md");
+const TOUR: &str = include_str!("../../src/docs/start/tour.md");
+const CAMPAIGNS: &str = include_str!("../../src/docs/sell/campaigns.md");
 
 /// Returns the text under a second-level heading.
 fn section<'a>(page: &'a str, heading: &str) -> &'a str {
@@ -28,18 +28,17 @@ fn blocks(text: &str, language: &str) -> String {
 }
 
 #[test]
-fn the_tour_bills_one_stream_once_across_a_failover_and_prints_what_the_readme_shows() {
+fn the_tour_bills_one_stream_once_across_a_failover_and_prints_what_its_page_shows() {
     /// Ends the shell's nodes with it, and bounds the tour's loops.
     const GUARDS: &str = r#"exec 2>&1
         trap 'kill -9 $FIRST $SECOND $THIRD 2> /dev/null' EXIT
         sleep() { [ $((slept += 1)) -lt 300 ] || exit 1; command sleep "$@"; }
         "#;
-    let tour = section(README, "A tour");
     // Other ports keep the tour away from a node that the developer is running.
     let ports = Ports::reserve();
     let address = |offset| ports.address(offset).to_string();
     let moved = |text: String, offset| text.replace(&format!("127.0.0.1:{}", 7400 + offset), &address(offset));
-    let script = format!(r#"{GUARDS}{} [ ! -e "$DIR" ]"#, (0..Ports::COUNT).fold(blocks(tour, "sh"), moved));
+    let script = format!(r#"{GUARDS}{} [ ! -e "$DIR" ]"#, (0..Ports::COUNT).fold(blocks(TOUR, "sh"), moved));
     let programs = Path::new(ANDANTE).parent().expect("a folder").display();
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
     let folder = tempfile::tempdir().expect("a folder");
@@ -50,11 +49,11 @@ fn the_tour_bills_one_stream_once_across_a_failover_and_prints_what_the_readme_s
     let transcript = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{transcript}");
 
-    let shown = blocks(tour, "text");
+    let shown = blocks(TOUR, "text");
     assert!(shown.contains("BILLED\n") && shown.contains("DUPLICATE\n"), "{shown}");
     let mut printed = transcript.lines();
     for line in shown.lines() {
-        assert!(printed.any(|printed| printed == line), "the README shows\n{line}\nbut the tour printed\n{transcript}");
+        assert!(printed.any(|printed| printed == line), "the page shows\n{line}\nbut the tour printed\n{transcript}");
     }
 }
 

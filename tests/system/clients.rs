@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::common::{Mode, succeed};
 
-const README: &str = include_str!("../../src/docs/clients.md");
+const README: &str = include_str!("../../src/docs/integrate/clients.md");
 /// The metric that counts a node's answered scores.
 const SCORES: &str = r#"andante_rpc_requests_total{method="Score",code="OK"}"#;
 /// The number of scores over which the nodes' shares are counted.

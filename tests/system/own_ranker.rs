@@ -1,4 +1,4 @@
-//! A team follows `src/docs/testing.md`. The unit tests of the verdict have each single mistake.
+//! A team follows `src/docs/integrate/testing.md`. The unit tests of the verdict have each single mistake.
 
 use std::{
     env, fs,
@@ -49,7 +49,7 @@ fn assert_passes(ranker: &Command, seeds: u64) {
 }
 
 fn ranker_of_the_guide(python: &Path) -> Command {
-    let ranker = example("src/docs/testing.md", "python");
+    let ranker = example("src/docs/integrate/testing.md", "python");
     let patient = ranker.replace("length=2", "length=2, deadline_s=30").replace("range(200)", "range(20)");
     let mut command = Command::new(python);
     command.args(["-c", &patient]);
@@ -80,7 +80,7 @@ fn a_stopped_check_lets_the_command_and_its_children_end() {
 fn the_fixture_of_the_guide_works_in_parallel_tests() {
     let Some(python) = or_skip("own_ranker", install()) else { return };
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let guide = fs::read_to_string(repository("src/docs/testing.md")).expect("the page exists");
+    let guide = fs::read_to_string(repository("src/docs/integrate/testing.md")).expect("the page exists");
     let (_, fixture) = guide.rsplit_once("```python\n").expect("an example");
     let (fixture, _) = fixture.split_once("```").expect("it ends");
     fs::write(dir.path().join("pytest.py"), "from contextlib import contextmanager as fixture").expect("writes");
@@ -135,7 +135,7 @@ fn the_java_client_passes_with_ten_seeds() {
 fn the_plain_stub_passes_with_ten_seeds() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let Some(()) = or_skip("own_ranker", plain_stub::install(dir.path())) else { return };
-    let ranker = example("src/docs/clients.md", "js")
+    let ranker = example("src/docs/integrate/clients.md", "js")
         .replace(r#""dns:///andante.example:7400""#, r#""ipv4:" + process.env.ANDANTE_ADDR"#)
         .replace(r#"createSsl(fs.readFileSync("ca.pem"))"#, "createInsecure()")
         .replace("+ 1000", "+ 30000")

@@ -1,4 +1,4 @@
-//! What every value means, for `andante node --check` and the table in `deploy/configuration.md`.
+//! What every value means, for `andante node --check` and the table in `src/docs/reference/configuration.md`.
 
 use std::{fmt::Write as _, sync::LazyLock};
 

@@ -1,4 +1,4 @@
-//! Everything a node counts, for Prometheus. The table in `deploy/alerts.md` is printed from here.
+//! Everything a node counts, for Prometheus. The table in `src/docs/reference/metrics.md` is printed from here.
 //!
 //! One [`Metrics`] per node, made at start and shared by `Arc`. All fields count without locks unless their doc says
 //! otherwise. Labels have few values, all known beforehand, except for the ids of nodes and, bounded, surfaces and

@@ -1,4 +1,4 @@
-//! Exports the feed and the decision log as Parquet files. `src/docs/data.md` describes the files.
+//! Exports the feed and the decision log as Parquet files. `src/docs/reference/feed.md` describes the files.
 //!
 //! An [`Exporter`] keeps all its state in the cluster and in the target. It repeats these steps for each shard:
 //!

@@ -1,4 +1,4 @@
-//! Reads play logs and reports their rows to a cluster. `src/docs/play-logs.md` describes what users see.
+//! Reads play logs and reports their rows to a cluster. `src/docs/integrate/play-logs.md` describes what users see.
 //!
 //! Rows pass three steps, which run at the same time and are joined by bounded queues:
 //!

@@ -12,7 +12,7 @@ use prometheus_client::{
 
 use crate::{Monitor, Tally};
 
-/// The name and the meaning of each metric. `src/docs/play-logs.md` lists them.
+/// The name and the meaning of each metric. `src/docs/reference/metrics.md` lists them.
 pub const METRICS: [(&str, &str); 6] = [
     ("andante_ingest_rows_total", "Rows of the log, by what became of them"),
     ("andante_ingest_billed_micros_total", "Money that the rows have billed"),

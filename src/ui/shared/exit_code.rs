@@ -1,4 +1,4 @@
-//! The exit codes of all commands. `andante --help` and the table in `deploy/README.md` are printed from here.
+//! The exit codes of all commands. `andante --help` and the table in `src/docs/reference/configuration.md` are printed from here.
 
 use std::fmt::Write as _;
 

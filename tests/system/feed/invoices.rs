@@ -159,7 +159,7 @@ impl History {
 
     /// Follows "Repeat what was lost", with the commands of its table.
     fn repeat_what_was_lost(&self, lost: &Plays, duckdb: &DuckDb) {
-        let manual = fs::read_to_string(repository("deploy/backup.md")).expect("reads");
+        let manual = fs::read_to_string(repository("src/docs/operate/backup.md")).expect("reads");
         fs::write(lost.path("missing.json"), self.plays.exits(0, "owner journal --default --json").0).expect("writes");
         let sql =
             ["Invoices, payments and balances.", "Payments and adjustments to repeat."].map(guide_query).join(";");
