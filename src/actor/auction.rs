@@ -1,4 +1,4 @@
-//! The auction for one slate. The router and the offline market both hold it.
+//! The auction for one slate. The router and the offline market both use this code.
 //!
 //! 1. [`Auction::bid`] asks a cell for its boost, once for each candidate outside the slate and each of its campaigns.
 //! 2. [`Auction::contest`] lets the paid campaigns and then the opt-ins enter. It changes nothing.
@@ -33,11 +33,12 @@ pub struct AuctionRequest<'a> {
     pub tracks: &'a [u64],
     /// The relevance of each candidate.
     pub relevances: &'a [f64],
-    /// Whether something beside the cell keeps a campaign from promoting the candidate at a position, such as a block.
+    /// Whether a campaign must not promote the candidate at a position, for a reason that its cell does not know, such
+    /// as a blocked track.
     pub is_barred: &'a dyn Fn(u32, &Cell) -> bool,
     /// The most winners that the slate may have.
     pub room: usize,
-    /// Whether the cells must count nothing.
+    /// Whether the request is a dry run, which must not change what the cells have counted.
     pub is_dry_run: bool,
     /// Whether the result lists its losers.
     pub explains: bool,
@@ -48,8 +49,9 @@ pub struct Auction {
     /// What all bids have in common.
     pub context: BidContext,
     protects_rivals: bool,
-    /// Whether a candidate that is out of a campaign's reach gets no bid. Its cell then counts only a sample of them, and
-    /// its decision may not be the first reason that applies. It must be off for a preview and for an explained request.
+    /// Whether a candidate that is out of a campaign's reach gets no bid. Its cell then counts only a sample of them,
+    /// and its decision may not be the first reason that applies. It must be off for a preview and for an explained
+    /// request.
     pub passes_out_of_reach: bool,
     /// The bids of this node's cells, each with its candidate and its entry among that candidate's campaigns.
     pub cell_bids: Vec<(u32, u32, SlateBid)>,
@@ -153,7 +155,8 @@ impl Auction {
         }
     }
 
-    /// Whether [`Auction::bid`] will read more of a cell than its reach.
+    /// Whether [`Auction::bid`] will look at the cell's settings. It skips them for a candidate that no boost could
+    /// move into the slate.
     #[inline]
     pub fn reads(&self, cell: &Cell, relevance: f64) -> bool {
         !(self.passes_out_of_reach && cell.is_out_of_reach(need(relevance, self.context.cutoff)))
@@ -164,8 +167,8 @@ impl Auction {
         self.cap_rooms.iter().find(|(key, _)| *key == campaign).map(|(_, room)| *room as usize)
     }
 
-    /// Takes the campaigns of refused winners out of the next contest, apart from their bids that have a token. Before the
-    /// last contest, all bids without a token leave.
+    /// Takes the campaigns of refused winners out of the next contest, apart from their bids that have a token. Before
+    /// the last contest, all bids without a token leave.
     pub fn exclude(&mut self, refused: impl IntoIterator<Item = Refused>, has_token: impl Fn(&Bid) -> bool) {
         for Refused { campaign, is_capped } in refused {
             let refusal = if is_capped { CAPPED } else { (None, DecisionReason::NoAllowance) };

@@ -9,12 +9,12 @@ use super::{Auction, AuctionRequest, Awarded};
 use crate::cell::Cell;
 
 impl Auction {
-    /// Lets the paid campaigns and then the opt-ins enter the slate. `cells` returns those of a candidate's campaigns, in
-    /// the order of their entries.
+    /// Lets the paid campaigns and then the opt-ins enter the slate. `cells` returns those of a candidate's campaigns,
+    /// in the order of their entries.
     ///
     /// A campaign wins no more positions than its frequency cap has room for. A label also never pays for a position
-    /// that gains it nothing. That leaves out the bids for a candidate that the label's opt-in moves anyway, and all bids
-    /// of a campaign that would displace a track of its own.
+    /// that gains it nothing. That leaves out the bids for a candidate that the label's opt-in moves anyway, and all
+    /// bids of a campaign that would displace a track of its own.
     pub fn contest<'c, C: AsRef<Cell> + 'c>(
         &self,
         request: &AuctionRequest<'_>,
@@ -49,7 +49,8 @@ impl Auction {
         }
     }
 
-    /// Plays the contest until no campaign wins more than its cap has room for. One that does keeps only its best winners.
+    /// Plays the contest until no campaign wins more than its cap has room for. A campaign with too many winners keeps
+    /// only its best ones.
     fn play_within_caps<'c, C: AsRef<Cell> + 'c>(
         &self,
         request: &AuctionRequest<'_>,
@@ -71,7 +72,8 @@ impl Auction {
         }
     }
 
-    /// The campaigns that have more of these winners than their caps have room for, each with the candidates that it keeps.
+    /// The campaigns that have more of these winners than their caps have room for, each with the candidates that it
+    /// keeps.
     fn cut_to_caps(&self, winners: &[Bid]) -> BTreeMap<u64, Vec<u32>> {
         let mut cut = BTreeMap::new();
         if self.cap_rooms.is_empty() {
@@ -79,7 +81,7 @@ impl Auction {
         }
         for (at, &Bid { campaign, .. }) in winners.iter().enumerate() {
             let earlier = || winners[..at].iter().filter(|earlier| earlier.campaign == campaign);
-            // A campaign bids only if it has room for one.
+            // A campaign bids only if its cap has room for one placement, so a single winner always fits.
             let count = earlier().count();
             if count > 0 && self.cap_room(campaign) == Some(count) {
                 cut.insert(campaign, earlier().map(|earlier| earlier.candidate).collect());

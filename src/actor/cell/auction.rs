@@ -49,7 +49,7 @@ pub struct SlateBid {
 
 impl SlateBid {
     /// The bid as it enters the contest. `position` has its [candidate](Bid::candidate) and its
-    /// [place](Bid::entry). The result is `None` if it cannot win.
+    /// [entry](Bid::entry). The result is `None` if it cannot win.
     #[inline]
     pub fn to_bid(&self, query: &ScoreQuery, position: (u32, u32), campaign: u64) -> Option<Bid> {
         let Self { score, price_micros, .. } = *self;
@@ -204,7 +204,8 @@ impl Cell {
         self.refuse(query, refusal)
     }
 
-    /// The bid for a request on another node. With a slate, it takes both steps, and the campaign counts as the only bidder.
+    /// The bid for a request on another node. This node does not know the other bids of that request, so it counts the
+    /// opportunity as if the campaign were the only bidder.
     pub fn bid_alone(&self, query: &ScoreQuery, context: BidContext, candidate: (u64, f64)) -> Option<PricedScore> {
         if !context.has_slate {
             return self.bid_without_slate(query, context, candidate, false).ok();
@@ -233,8 +234,8 @@ impl Cell {
         self.refuse(query, (Some(LostReason::Organic), DecisionReason::OwnOptIn))
     }
 
-    /// Counts a candidate that would only displace a track of the same campaign, which the listener hears anyway. No boost
-    /// changes that, so it is no opportunity.
+    /// Counts a candidate that would only displace a track of the same campaign, which the listener hears anyway. No
+    /// boost changes that, so it is no opportunity.
     pub fn pass_for_own_track(&self, query: &ScoreQuery) -> DecisionReason {
         self.refuse(query, (Some(LostReason::Organic), DecisionReason::NoSlot))
     }

@@ -90,8 +90,8 @@ impl Cell {
         }
     }
 
-    /// Like [`Cell::claim`], for a claim that another node has passed on. It also fails if the campaign is too far ahead
-    /// of its plan.
+    /// Like [`Cell::claim`], for a claim that another node has passed on. It also fails if the campaign is too far
+    /// ahead of its plan.
     pub fn claim_for_peer(
         &self,
         query: &ScoreQuery,
@@ -126,8 +126,8 @@ impl Cell {
         self.schedule().wake_now();
     }
 
-    /// Whether the cell on the leader `node_id` can expect another allowance. It can if money is free, if it is about to
-    /// return money, or if it has not installed its latest grant yet.
+    /// Whether the cell on the leader `node_id` can expect another allowance. It can if money is free, if it is about
+    /// to return money, or if it has not installed its latest grant yet.
     pub fn awaits_allowance(&self, campaign: &CampaignState, node_id: u64, now_ms: u64) -> bool {
         let (_, installed) = self.tokens().newest_installed();
         campaign.free_micros() >= campaign.spec.price_micros && !self.is_capped(now_ms)
@@ -136,7 +136,8 @@ impl Cell {
             || campaign.open.range(installed + 1..).any(|(_, allowance)| allowance.holder.node_id == node_id)
     }
 
-    /// Whether the daily cap or late plays leave nothing for another allowance, as the campaign's actor saw it at its latest step.
+    /// Whether the daily cap or late plays leave nothing for another allowance, as the campaign's actor saw it at its
+    /// latest step.
     pub fn is_capped(&self, now_ms: u64) -> bool {
         now_ms < self.capped_until_ms()
     }
@@ -145,7 +146,7 @@ impl Cell {
         self.activity.get().map_or(0, |activity| activity.claims.capped_until_ms.load(Ordering::Relaxed))
     }
 
-    /// Takes over [`Decision::capped_until_ms`](andante_campaign::controller::Decision::capped_until_ms).
+    /// Stores the actor's [`Decision::capped_until_ms`](andante_campaign::controller::Decision::capped_until_ms).
     pub(crate) fn set_capped_until(&self, until_ms: u64) {
         if self.capped_until_ms() != until_ms {
             self.activity().claims.capped_until_ms.store(until_ms, Ordering::Relaxed);
@@ -192,7 +193,7 @@ fn check_quote(settings: &CellSettings, now_ms: u64, revision: u32) -> Result<()
     // A quote has only the low bits of the revision.
     let edits = (settings.revision as u32).wrapping_sub(revision) as i32;
     if edits < 0 {
-        // This node has not seen the change yet that the offer was based on.
+        // The offer was made after a change of the campaign, and that change has not reached this node yet.
         Err(ClaimRefused::NotYet)
     } else if !settings.active || now_ms >= settings.end_ms {
         Err(ClaimRefused::Final(ClaimStatus::NotRunning))

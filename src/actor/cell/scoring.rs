@@ -176,11 +176,11 @@ impl Cell {
         self.bid_without_slate(query, BidContext::OPEN, (track, relevance), false)
     }
 
-    /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting again,
-    /// because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
+    /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting
+    /// again, because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
     ///
-    /// The reply must lower a winner's score to its [ceiling](View::ceiling). A preview that is a dry run is not counted
-    /// and does not wake the campaign's actor.
+    /// The reply must lower a winner's score to its [ceiling](View::ceiling). A preview that is a dry run is not
+    /// counted and does not wake the campaign's actor.
     pub fn bid_without_slate(
         &self,
         query: &ScoreQuery,
@@ -235,7 +235,7 @@ impl Cell {
             .map_err(|reason| self.refuse(query, (Some(LostReason::RelevanceFloor), reason)))
     }
 
-    /// Checks the targeting, and has the next tick look at what the cell counts for this request.
+    /// Checks the targeting. It also marks the cell, so that the next tick passes its counts on to the actor.
     #[inline]
     pub(super) fn wake_for(
         &self,
@@ -298,14 +298,14 @@ impl Cell {
         }
     }
 
-    /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens. Returns how many
-    /// placements the cap has room for.
+    /// Checks that a winning bid could become a placement: the throttle, the frequency cap and the tokens. Returns how
+    /// many placements the cap has room for.
     #[inline]
     pub(super) fn check_delivery(&self, query: &ScoreQuery, view: &View) -> Result<u32, Refusal> {
         let wins = self.traffic().wins();
         if !view.weights.throttle.allows(wins, query.now_ms) {
             if wins > 0 {
-                // The cell has used up its part of the credit, and only the leader can give it more.
+                // The throttle allows this node no further placement until the leader's next answer.
                 self.needs_answer(query);
             }
             return Err((None, self.why_paced(query)));
@@ -334,7 +334,7 @@ impl Cell {
         Err((Some(LostReason::NoAllowance), reason))
     }
 
-    /// Ends a follower's quiet, because an outdated answer may have cost it a placement.
+    /// Makes a follower's cell report to the leader soon, because outdated weights may have cost it a placement.
     fn needs_answer(&self, query: &ScoreQuery) {
         if query.intent != Intent::Preview {
             self.schedule().end_quiet();
@@ -382,7 +382,8 @@ impl Cell {
     /// Like [`Cell::take`], for a slot on another node. It issues nothing if the campaign is too far ahead of its plan.
     pub fn take_for_peer(&self, query: &ScoreQuery) -> Option<Result<Taken, TakeRefused>> {
         let taken = self.inbox().admits_take(query.now_ms).then(|| self.take(query))?;
-        // A node with an allowance for requests with a history does not report that other requests need the leader's tokens.
+        // A node with an allowance for requests with a history does not report that other requests need the leader's
+        // tokens.
         let has_cap = || self.view.load().settings.frequency.is_set();
         if taken == Err(TakeRefused::NoAllowance) && has_cap() && self.can_get_allowance(query.moment()) {
             self.wait_for_allowance();

@@ -1,8 +1,9 @@
 //! Batches a shard's outcomes into log entries.
 //!
-//! While one entry is being applied, the next one collects new outcomes: under load an entry carries hundreds of them,
-//! without load an outcome does not wait. Patient outcomes wait longer, as [`patience`] describes, and any other
-//! outcome takes them along. [`Spacing`] enlarges the entries of callers that do not say whether they are patient.
+//! While one entry is being applied, the next one collects new outcomes. Under load, an entry therefore carries
+//! hundreds of them, and without load an outcome does not wait. Patient outcomes wait longer, as [`patience`]
+//! describes, and any other outcome takes them along. [`Spacing`] enlarges the entries of callers that do not say
+//! whether they are patient.
 //!
 //! Batches are made on the node that leads the shard (the router forwards
 //! outcomes to it). If the leader changes, the batch goes to the new one. Settling is idempotent, so a batch whose
@@ -31,7 +32,7 @@ use super::{
     patience::{self, Urgency},
 };
 
-/// Jobs waiting per shard; more are refused at once.
+/// The most jobs that wait for one shard. Further ones are refused at once.
 const QUEUE_JOBS: usize = 4_096;
 /// Jobs that are proposed together.
 const BATCH_JOBS: usize = 1_024;
@@ -48,7 +49,7 @@ const STUCK_ENTRIES: usize = 4;
 /// The longest time that an entry waits for the callers that were just answered. It also waits no longer than the
 /// previous entry took.
 const GATHER_MAX: Duration = Duration::from_millis(5);
-/// Timeout of one try: long enough for an election, short enough for a second try.
+/// The timeout of one attempt. It covers an election, and still leaves time for a second attempt.
 const TRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between attempts whose result is unknown.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(200));
@@ -265,7 +266,7 @@ fn decode_reply(shard: ShardId, reply: &[u8], count: usize, retried: bool) -> Se
     let settled =
         proto::Reply::decode(reply).ok().and_then(|reply| Settled::decode(reply.outcomes, reply.billed_micros));
     let Some(settled) = settled.filter(|settled| settled.len() == count) else {
-        // From a leader of another build: the batch was applied, with an unknown result.
+        // A leader with another version has sent a reply that this one cannot read. The batch was applied all the same.
         tracing::error!(%shard, "the leader's reply to a batch of outcomes cannot be decoded");
         return SettleResult::Unknown;
     };

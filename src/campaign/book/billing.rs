@@ -125,11 +125,12 @@ impl Book {
         let rank = |status: &OutcomeStatus| match status {
             OutcomeStatus::Billed | OutcomeStatus::BilledLate | OutcomeStatus::Unfunded => 5,
             OutcomeStatus::RefusedClosed => 4,
-            // Every hold-out is released, so its events say what else happened.
+            // A hold-out's token is always released, so that status would say nothing. Its other facts decide the
+            // status.
             OutcomeStatus::Released if outcome.hold_out => 0,
             OutcomeStatus::Released => 3,
             OutcomeStatus::Duplicate => 1,
-            // A tail knows only what has become of the money.
+            // After its allowance is forgotten, the book remembers only whether a token has billed.
             OutcomeStatus::ClosedUnknown => 0,
             _ => 2,
         };

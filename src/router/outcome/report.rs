@@ -1,5 +1,5 @@
-//! Outcomes: authenticates each token, groups the events by shard, settles the groups in parallel, and replies in the
-//! order of the request.
+//! Handles a report of outcomes. It authenticates each token, groups the events by shard, settles the groups in
+//! parallel, and replies in the order of the request.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use andante_api::{
 use andante_base::feature;
 use andante_campaign::{
     proto::{self, Kind},
-    token::{Origin, TRACK_MASK, TokenDetails, TokenError, TokenFields, seal_of},
+    token::{Origin, TRACK_MASK, TokenDetails, TokenError, TokenFields, TokenKeys, seal_of},
 };
 use andante_cluster::ShardId;
 use andante_machine::mutant;
@@ -34,7 +34,7 @@ pub(super) struct Group {
 }
 
 impl Router {
-    /// Applies outcome events; one result per event, in order. Never fails as a whole.
+    /// Applies outcome events, and returns one result for each, in order. The call never fails as a whole.
     pub async fn report(&self, request: &v1::ReportRequest, deadline: Instant) -> Vec<OutcomeResult> {
         let mut results = vec![OutcomeResult::default(); request.events.len()];
         let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
@@ -43,36 +43,14 @@ impl Router {
         let keys = self.keys.load();
         let level = self.feature_level();
         for (i, event) in request.events.iter().enumerate() {
-            let Some(kind) = billing_kind(event.kind()) else {
-                results[i] = result(OutcomeStatus::InvalidEvent, "kind: must be a known kind of outcome");
-                continue;
-            };
-            let has_length = kind == Kind::Stream || event.last && kind != Kind::NotUsed;
-            if has_length && event.stream_ms > STREAM_MAX_MS {
-                let detail =
-                    format!("stream_ms: must be at most {STREAM_MAX_MS} (one day), but is {}", event.stream_ms);
-                results[i] = result(OutcomeStatus::InvalidEvent, detail);
-                continue;
-            }
-            match keys.open(&event.token) {
-                Ok(token) => {
-                    let group = groups.entry(self.topology.host.shard_of(token.campaign)).or_default();
-                    group.positions.push(i);
-                    let kind = kind.into();
-                    let &v1::OutcomeEvent { stream_ms, last, new_listener, .. } = event;
-                    let outcome = proto::Outcome {
-                        kind,
-                        stream_ms,
-                        last,
-                        new_listener,
-                        ..outcome_of(&token, seal_of(&event.token))
-                    };
+            match authenticate(event, &keys) {
+                Ok(outcome) => {
                     surfaces[i] = (!outcome.hold_out).then_some(outcome.surface as u16);
+                    let group = groups.entry(self.topology.host.shard_of(outcome.campaign)).or_default();
+                    group.positions.push(i);
                     group.outcomes.push(feature::outcome(level, outcome));
                 }
-                // Most likely the keys were rotated and this node has not received the new one yet.
-                Err(error @ TokenError::KeyAhead) => results[i] = result(OutcomeStatus::Unavailable, error.to_string()),
-                Err(error) => results[i] = result(OutcomeStatus::InvalidToken, error.to_string()),
+                Err((status, detail)) => results[i] = result(status, detail),
             }
         }
         drop(keys);
@@ -140,6 +118,26 @@ impl Router {
             self.collector.post(shard, leader, feature::outcome(self.feature_level(), outcome));
         }
     }
+}
+
+/// Checks an event and its token, and returns the outcome for the book. The error has the event's status and the
+/// reason.
+fn authenticate(event: &v1::OutcomeEvent, keys: &TokenKeys) -> Result<proto::Outcome, (OutcomeStatus, String)> {
+    let &v1::OutcomeEvent { stream_ms, last, new_listener, .. } = event;
+    let Some(kind) = billing_kind(event.kind()) else {
+        return Err((OutcomeStatus::InvalidEvent, "kind: must be a known kind of outcome".to_owned()));
+    };
+    let has_length = kind == Kind::Stream || (last && kind != Kind::NotUsed);
+    if has_length && stream_ms > STREAM_MAX_MS {
+        let detail = format!("stream_ms: must be at most {STREAM_MAX_MS} (one day), but is {stream_ms}");
+        return Err((OutcomeStatus::InvalidEvent, detail));
+    }
+    let token = keys.open(&event.token).map_err(|error| match error {
+        // Most likely the keys were rotated and this node has not received the new one yet.
+        TokenError::KeyAhead => (OutcomeStatus::Unavailable, error.to_string()),
+        _ => (OutcomeStatus::InvalidToken, error.to_string()),
+    })?;
+    Ok(proto::Outcome { kind: kind.into(), stream_ms, last, new_listener, ..outcome_of(&token, seal_of(&event.token)) })
 }
 
 /// The fields of an outcome that come from its token, or from its placement id.

@@ -78,8 +78,8 @@ impl<'a> Candidates<'a> {
         self.call.is_packed()
     }
 
-    /// The positions of the tracks whose relevances are negative or NaN, the highest first. They fill a sorted slate that
-    /// would otherwise be too short. A ranker that sends negative logits by mistake thus still gets its own order.
+    /// The positions of the tracks whose relevances are negative or NaN, the highest first. They fill a sorted slate
+    /// that would otherwise be too short. A ranker that sends negative logits by mistake thus still gets its own order.
     pub(super) fn below_range(&self) -> impl Iterator<Item = u32> {
         let below = self.by_given_relevance(|_, given| given.is_nan() || given < 0.0);
         below.into_iter().map(|(position, _)| position)
@@ -94,8 +94,8 @@ impl<'a> Candidates<'a> {
         self.call.relevances.iter().enumerate().filter(is_invalid).count() as u32
     }
 
-    /// One of the relevances that are out of range, if those are the majority and leave nothing to promote into a slate of
-    /// this length.
+    /// An example of an invalid relevance, for the status. There is one only if most relevances are invalid, and the
+    /// valid candidates all fit into a slate of this length.
     pub(super) fn typical_invalid(&self, slate_length: usize) -> Option<f64> {
         if !self.has_invalid {
             return None;
@@ -122,7 +122,8 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is so empty that most lookups need one probe.
+/// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is so empty that most lookups need one
+/// probe.
 fn repeats(tracks: &[u64]) -> Vec<(usize, usize)> {
     const FREE: u16 = u16::MAX;
     assert!(tracks.len() <= CANDIDATES_MAX, "the request was validated");

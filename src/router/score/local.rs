@@ -1,5 +1,5 @@
-//! Scores a request with this node's cells. It needs no await and no message, and no lock except a cell's own for an
-//! instant.
+//! Scores a request with this node's cells. It never waits and sends no message. It locks only one cell at a time, and
+//! only briefly.
 
 use andante_actor::{
     auction::Auction,
@@ -35,7 +35,7 @@ pub(super) enum LocalScore<'a, R> {
     Partial(Box<(Scoring<'a, TrackEntries>, Found)>),
 }
 
-/// How far a request is.
+/// What this node has found before it must ask other nodes.
 pub(super) enum Found {
     /// The bids of this node. Other nodes score some of the shards.
     Bids(Vec<Bid>),
@@ -136,8 +136,8 @@ impl Router {
         LocalScore::Complete(self.finish(scoring, placing, |_| false))
     }
 
-    /// The node that scores a shard. Without a known leader this is the latest one, if it can be reached: its cells
-    /// still issue the tokens of their open allowances.
+    /// The node that scores a shard. While the shard has no leader, its former leader does that if it can be reached,
+    /// because its cells still issue the tokens of their open allowances.
     pub(super) fn route(&self, shard: ShardId, monotonic_ms: u64) -> Route {
         match self.topology.shards.route(shard, self.topology.me, monotonic_ms) {
             Route::NoLeader => {

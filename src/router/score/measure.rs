@@ -1,4 +1,5 @@
-//! Counts the final result of a request. Only this stage steers the ceiling, and it sees the slate that the caller gets.
+//! Counts the final result of a request. Only this stage steers the ceiling, and it sees the slate that the caller
+//! gets.
 
 use andante_actor::auction::Loser;
 use andante_api::v1::{self, ClaimStatus};
@@ -15,8 +16,8 @@ use crate::{router::Router, topology::Entry};
 
 /// What a reply says beside its tracks.
 pub(super) struct Measured {
-    /// The winners that were measured. Hold-outs count as played, so that a control group does not raise the cost for the
-    /// other listeners.
+    /// The winners that were measured. Hold-outs count as played, so that a control group does not raise the cost for
+    /// the other listeners.
     pub(super) played: Vec<Bid>,
     pub(super) listener_cost: f64,
     pub(super) coverage: v1::Coverage,
@@ -31,8 +32,8 @@ pub(super) trait Reply {
 }
 
 impl Router {
-    /// Takes a request whose tokens are all decided through the remaining stages. Another node has counted the bids of
-    /// the campaigns that are `is_remote`.
+    /// Measures a request and makes its reply, once every winner has a token or a refusal. `is_remote` names the
+    /// campaigns whose bids another node has already counted.
     pub(super) fn finish<L: AsRef<[Entry]>, R: Reply>(
         &self,
         mut scoring: Scoring<L>,
@@ -125,7 +126,7 @@ fn count_in_cells<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, is
         traffic(bid).inspect(|traffic| traffic.lost(placing.why_lost(bid)));
     }
     if scoring.claims.is_some() {
-        // A node with the replica would not have made a bid that the cap refuses.
+        // A refusal by the frequency cap counts as no offer, because a node that knew the listener would not have bid.
         let refused = placing.refused.iter().filter(|(_, status)| *status != ClaimStatus::FrequencyCap);
         let placed = placing.placements.iter().map(|(bid, _)| bid);
         let claimed = placed.chain(&placing.surplus).chain(refused.map(|(bid, _)| bid));

@@ -1,6 +1,6 @@
 //! Holds the outcomes that nobody is waiting for, and sends them to their leaders together. [`patience`] has the times.
 //!
-//! The questions for all shards of a leader are asked at the same moment, so they share one message of the link.
+//! The outcomes for all shards of one leader leave at the same moment, so they share one message between the nodes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,12 +20,13 @@ use tokio::{
 
 use super::settler::Settler;
 
-/// This many outcomes leave at once. They fill their entries, and their callers may be able to send more.
+/// Once this many outcomes are held, they leave without further waiting, because they already fill their log entries.
 const ENOUGH_OUTCOMES: usize = 4_096;
-/// Posts are dropped while this many outcomes have no result yet. Admission bounds those of reports.
+/// While this many outcomes have no result yet, further ones without a caller are dropped. Admission already limits the
+/// outcomes of reports.
 const UNSETTLED_MAX: usize = 262_144;
-/// How long the node tries to settle an outcome that has no caller. Otherwise the token's first report or its expiry does
-/// the same.
+/// How long the node tries to settle an outcome that has no caller. If that fails, the token's money is freed later, by
+/// its first report or its expiry.
 const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The patient outcomes of one node.
@@ -40,7 +41,7 @@ pub(crate) struct Collector {
 struct State {
     /// The outcomes that wait, by the leader of their shards.
     held: BTreeMap<NodeId, Held>,
-    /// Their number.
+    /// The number of the outcomes that wait.
     outcomes: usize,
     /// The outcomes that are on their way to a log.
     in_flight: usize,

@@ -35,7 +35,8 @@ use crate::{
     topology::Topology,
 };
 
-/// What traces call a request to settle: it travels over the link that the Raft groups share, not as a gRPC call.
+/// The name of a forwarded batch in traces. It is no gRPC method, because the batch travels over the link of the Raft
+/// groups.
 const SETTLE: &str = "andante.peer.v1.Question/Settle";
 /// Longest timeout of the API.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
@@ -166,7 +167,7 @@ fn settle_result(answer: &[u8], count: usize) -> SettleResult {
     }
 }
 
-/// Answers other nodes' questions.
+/// Settles the outcomes that other nodes have forwarded.
 pub(crate) struct PeerAnswerer {
     settler: Weak<Settler>,
     counters: Weak<Counters>,

@@ -18,7 +18,7 @@ use crate::{
     proto::{FeedEvent, Kind, Outcome, OutcomeStatus as Status},
 };
 
-/// The change with its status, or else only the status of a fact that changes nothing.
+/// A change with its status. If the fact changes nothing, the error has only the status.
 type Decision = Result<Change, Status>;
 
 /// What a fact asks for, under the terms of its token.
@@ -261,8 +261,8 @@ fn late(
     })
 }
 
-/// The decision for an outcome that does not bill, if its token is in a tail. It counts like a punctual one, except that the
-/// frequency cap and the lift no longer wait for it.
+/// The decision for an outcome that does not bill, if its token is in a tail. It counts like a punctual one, except
+/// that the frequency cap and the lift no longer wait for it.
 #[cold]
 fn late_note(token: &Token, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Decision {
     let marks = token.marks(outcome);
