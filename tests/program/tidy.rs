@@ -123,7 +123,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "host",
         ],
     ),
-    ("src/ui/cli", &["commands", "help", "units", "examples"]),
+    ("src/ui/cli", &["commands", "help", "units", "examples", "suggestions"]),
     (
         "src/data/ingest",
         &[
