@@ -16,7 +16,7 @@ pub use cluster::{
     SettingsInForce, Value, VersionedSettings,
 };
 
-/// Time between publishing a key for delivery tokens and minting with it: every node that can be reached has the key
+/// Time between publishing a key for placement tokens and minting with it: every node that can be reached has the key
 /// long before.
 pub const KEY_LEAD_MS: u64 = 60_000;
 
@@ -69,12 +69,12 @@ documented! {
         pub min_free_bytes: u64,
         /// The cluster's `heal_after_ms` until the cluster has one.
         pub heal_after_ms: u64,
-        /// How often the key that signs delivery tokens is replaced. A shorter time limits the damage from a leaked
+        /// How often the key that signs placement tokens is replaced. A shorter time limits the damage from a leaked
         /// key. It must be at least twice the time for which an old key stays valid. The default is 30 days.
         pub token_key_rotation_ms: u64,
         /// The deadline of a `Score` call if the caller sets none.
         pub score_deadline_ms: u64,
-        /// The deadline of any other call if the caller sets none.
+        /// The deadline of reports and of quick management calls, if the caller sets none.
         pub report_deadline_ms: u64,
     }
 }

@@ -1,4 +1,4 @@
-//! Delivery tokens. A token proves that money was reserved for one placement.
+//! Placement tokens. A token proves that money was reserved for one placement.
 //!
 //! Numbers are big-endian, and the layout of a version never changes. Nodes mint version 2 at feature level 4, and
 //! version 3 from level 5 on. Earlier versions stay valid.
@@ -25,7 +25,8 @@
 //! | total | 58 | 64 | 64 |
 //!
 //! The MAC shows that this cluster minted the token. The ledger decides whether it bills. In version 3, one more keyed
-//! hash of the fields without the listener gives both the MAC of the placement id and the mask that encrypts the listener.
+//! hash of the fields without the listener gives both the MAC of the placement id and the mask that encrypts the
+//! listener.
 
 mod id;
 
@@ -55,8 +56,8 @@ pub const TOKEN_V2_BYTES: usize = 64;
 pub const TOKEN_KEYS_MAX: usize = 16;
 
 const MAC_BYTES: usize = 16;
-/// In version 3, the MAC of the placement id takes this many of the MAC's bytes. Whoever knows only an id must still guess
-/// 80 bits to bill it, with one report for each guess.
+/// In version 3, the MAC of the placement id takes this many of the MAC's bytes. Whoever knows only an id must still
+/// guess 80 bits to bill it, with one report for each guess.
 const ID_MAC_BYTES: usize = 6;
 /// Where versions 2 and 3 have the fields from the campaign to the sequence number, the listener, and the [`Origin`].
 const POSITION: Range<usize> = 6..24;

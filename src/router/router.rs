@@ -54,7 +54,7 @@ pub struct Router {
 }
 
 impl Router {
-    /// Starts the proposers of all shards. `keys` are the keys of delivery tokens.
+    /// Starts the proposers of all shards. `keys` are the keys of placement tokens.
     pub fn start(
         topology: Arc<Topology>,
         counters: Arc<Counters>,
@@ -106,12 +106,12 @@ impl Router {
         &self.demand
     }
 
-    /// The cluster's incarnation in the delivery tokens that this node mints.
+    /// The cluster's incarnation in the placement tokens that this node mints.
     pub fn incarnation(&self) -> u32 {
         self.keys.load().cluster_incarnation()
     }
 
-    /// Mints and opens delivery tokens with these keys from now on.
+    /// Mints and opens placement tokens with these keys from now on.
     pub fn set_token_keys(&self, keys: TokenKeys) {
         self.keys.store(Arc::new(keys));
     }

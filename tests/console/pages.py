@@ -249,7 +249,7 @@ class Console(unittest.TestCase):
     def test_7_the_demo_has_history_and_cleans_up(self) -> None:
         tab = self.open(self.demo.wait_for_console())
         for target, expected in (
-            ("/campaign?name=polite-avalanche", "Behind plan"),
+            ("/campaign?name=polite-avalanche", "The main cause is its relevance floor"),
             ("/campaigns", "Paused"),
             ("/overview", "all its tracks are blocked"),
             ("/owner/results?name=copper-kettle-records&period=last-week..this-week", "Salt in the Index"),

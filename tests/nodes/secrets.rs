@@ -221,7 +221,7 @@ async fn no_secret_appears_in_a_log() {
     let secrets = [
         ("a join token's secret", join_token.secret.to_vec()),
         ("a wrong join token's secret", forged.secret.to_vec()),
-        ("a delivery token's proof", placement.token[42..].to_vec()),
+        ("a placement token's proof", placement.token[42..].to_vec()),
     ];
     let directory = served.node.host().directory().borrow().clone();
     let nodes = [served.dir.path(), dirs[0].path(), dirs[1].path()];

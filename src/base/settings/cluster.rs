@@ -83,8 +83,8 @@ cluster_settings! {
     skip_margin: f64 = 0.3,
         number: 6, kind: Kind::Share, level: GUARDRAILS, restored: Lower, configured: skip_margin;
 
-    /// The largest share of their slates' relevance that promotion may cost the listeners of each surface, such as 0.01.
-    /// 0 means no limit.
+    /// The largest share of their slates' relevance that promotion may cost the listeners of each surface, such as
+    /// 0.01. 0 means no limit.
     listener_cost_limit: f64 = 0.0,
         number: 9, kind: Kind::ShareOrNone, level: ALLOCATION, restored: LowerIfSet;
 
@@ -92,8 +92,8 @@ cluster_settings! {
     surface_cost_limits: BySurface = BySurface::new(),
         number: 10, kind: Kind::BySurface, level: ALLOCATION, restored: BackupIfSet;
 
-    /// The largest share of the slates' unprotected tracks that promotion may displace, on each surface that has a limit
-    /// on listener cost.
+    /// The largest share of the slates' unprotected tracks that promotion may displace, on each surface that has a
+    /// limit on listener cost.
     displaced_share_limit: f64 = DISPLACED_SHARE_DEFAULT,
         number: 15, kind: Kind::Share, level: DISPLACED_SHARE, restored: BackupIfSet;
 
@@ -111,7 +111,8 @@ cluster_settings! {
     late_window_ms: u64 = 0,
         number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS, restored: Higher;
 
-    /// The currency of all amounts, such as EUR. Reports show it. Once money is billed, a change needs --correct-currency.
+    /// The currency of all amounts, such as EUR. Reports show it. Once money is billed, a change needs
+    /// --correct-currency.
     currency: Currency = Currency::UNNAMED,
         number: 7, kind: Kind::Currency, level: GUARDRAILS, restored: BackupIfSet;
 
@@ -174,7 +175,7 @@ impl ClusterSettings {
         self.problems().into_iter().next().map_or(Ok(()), Err)
     }
 
-    /// How long a key opens delivery tokens after it minted for the last time, in milliseconds. Late windows add to
+    /// How long a key opens placement tokens after it minted for the last time, in milliseconds. Late windows add to
     /// this time.
     ///
     /// An isolated node does not learn of the switch and mints with the old key while it has allowances, at most for an

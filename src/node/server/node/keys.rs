@@ -1,4 +1,4 @@
-//! The cluster's keys for delivery tokens: stored in the directory, created at the first start, rotated automatically.
+//! The cluster's keys for placement tokens: stored in the directory, created at the first start, rotated automatically.
 //!
 //! A rotation takes three steps. The directory's leader makes each of them by one write to the directory's setting:
 //! 1. **publish** a new key. No node mints with it yet, so that every node has it first.

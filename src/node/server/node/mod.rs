@@ -252,7 +252,7 @@ impl Node {
         ServerTls::start(source, &self.access, env).await
     }
 
-    /// Begins a rotation of the keys of delivery tokens, or returns the one in progress.
+    /// Begins a rotation of the keys of placement tokens, or returns the one in progress.
     ///
     /// # Errors
     /// See [`RotateError`].
@@ -262,7 +262,7 @@ impl Node {
         keys::rotate(&self.host, &*self.rng, self.now_ms(), lives, deadline).await
     }
 
-    /// Drops all keys of delivery tokens. Returns the id of the new key and those of the dropped ones.
+    /// Drops all keys of placement tokens. Returns the id of the new key and those of the dropped ones.
     pub(crate) async fn drop_token_keys(&self, deadline: Instant) -> Result<(u32, Vec<u32>), RotateError> {
         let replaced = keys::drop_all(&self.host, &*self.rng, self.now_ms(), deadline).await?;
         keys::use_now(&self.host, &self.router);

@@ -64,7 +64,7 @@ enum Command {
   andante access replace-ca switch
   andante access replace-ca finish")]
     ReplaceCa(replace_ca::Args),
-    /// Replace the key that signs delivery tokens. Tokens that were already issued stay valid, unless you add
+    /// Replace the key that signs placement tokens. Tokens that were already issued stay valid, unless you add
     /// --drop-old.
     #[command(after_help = "Examples:
   andante access rotate-keys
@@ -239,7 +239,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 async fn rotate_keys(RotateKeys { drop_old, yes, common }: RotateKeys, output: Output) -> anyhow::Result<()> {
-    const LOSS: &str = "Dropping the keys makes all delivery tokens and quotes that were issued so far invalid. Plays \
+    const LOSS: &str = "Dropping the keys makes all placement tokens and quotes that were issued so far invalid. Plays \
                         that have not been reported yet will never bill, also late ones, and earlier billings can no \
                         longer be reversed.";
     let client = common.client()?;
@@ -258,7 +258,7 @@ async fn rotate_keys(RotateKeys { drop_old, yes, common }: RotateKeys, output: O
     output.result(&rotation, |v1::RotateTokenKeysResponse { current, next, mints_from_ms, dropped }| {
         if dropped.is_empty() {
             let from = time::show(*mints_from_ms);
-            return format!("key {next} will sign delivery tokens from {from}. Key {current} signs them until then");
+            return format!("key {next} will sign placement tokens from {from}. Key {current} signs them until then");
         }
         let keys = look::counted(dropped.len() as u64, "earlier key");
         format!("dropped {keys}. Only tokens that key {} signs from now on are valid", current.max(next))

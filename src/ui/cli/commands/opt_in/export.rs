@@ -34,7 +34,7 @@ pub(super) struct Args {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Format {
-    /// CSV with commas between cells. Text that a spreadsheet would change, such as 007, begins with an apostrophe.
+    /// CSV with commas between cells. Text that a spreadsheet would run as a formula begins with an apostrophe.
     Csv,
     /// The same with semicolons, which spreadsheets expect in many countries.
     CsvSemicolon,
