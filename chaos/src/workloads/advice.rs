@@ -32,6 +32,7 @@ pub(super) fn parse(command: &str) -> Option<Advice> {
         ["cluster", "status", ..]
         | ["cluster", "ops", "show", _]
         | ["campaign", "list", ..]
+        | ["feed", "status"]
         | [.., "--help"]
         | ["cluster", "explain", "shard", "directory"] => Some(Advice::Look),
         ["cluster", "explain", "shard", shard] => Some(Advice::Explain(Subject::Shard(shard.parse().ok()?))),
