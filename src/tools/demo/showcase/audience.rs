@@ -34,21 +34,20 @@ pub(super) enum Demand {
 }
 
 pub(super) struct Audience {
-    client: Client,
     seed: u64,
     hold_out: HoldOut,
 }
 
 impl Audience {
-    pub(super) fn new(client: Client, seed: u64) -> anyhow::Result<Self> {
-        Ok(Self { client, seed, hold_out: HoldOut::new(HOLD_OUT_SHARE, "")? })
+    pub(super) fn new(seed: u64) -> anyhow::Result<Self> {
+        Ok(Self { seed, hold_out: HoldOut::new(HOLD_OUT_SHARE, "")? })
     }
 
     /// Builds one slate, and lets its listener play it. Returns the outcomes that have to be reported.
-    pub(super) async fn listen(&self, number: u64, demand: Demand) -> Vec<OutcomeEvent> {
+    pub(super) async fn listen(&self, client: &Client, number: u64, demand: Demand) -> Vec<OutcomeEvent> {
         let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let request = Self::request(demand, &mut rng);
-        let slate = self.client.build_slate(&request, SLATE, &self.hold_out).await;
+        let slate = client.build_slate(&request, SLATE, &self.hold_out).await;
         let heard: Vec<_> = slate.tracks.iter().take_while(|_| rng.random_bool(STAY_CHANCE)).collect();
         let mut events = Vec::new();
         for placement in slate.placements().chain(&slate.held_out) {

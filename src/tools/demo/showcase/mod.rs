@@ -46,10 +46,13 @@ const SHARDS: u32 = 6;
 const ROUNDS_PER_HOUR: u64 = 4;
 /// The requests of one round, and those that are sent at once. No allowance outlasts a jump, and a campaign that waits for the
 /// next one makes no further offer. If all requests came at once, each campaign would get only one placement in a round.
-const ROUND_REQUESTS: u64 = 18;
+const ROUND_REQUESTS: u64 = 24;
 const REQUESTS_AT_ONCE: u64 = 3;
 /// A short tick shortens those waits.
 const TICK_MS: u64 = 20;
+/// The rounds before the last day are smaller. Growing traffic gives the campaigns a small lead, so that chance does not put
+/// them behind their plans.
+const EARLY_ROUND_REQUESTS: u64 = 15;
 /// In the present, this many requests are sent at this interval.
 const LIVE: (u64, Duration) = (2, Duration::from_millis(400));
 /// The campaigns with a history are in a live request at this interval, which is as often as before. It is less than a
@@ -61,8 +64,7 @@ const RELEASED_AGO_MS: u64 = 600_000;
 const PAUSED_AGO_MS: u64 = HOUR_MS + 60_000;
 /// The clock's jumps in those minutes.
 const SHORT_JUMP_MS: u64 = 6_000;
-/// This share of the live traffic has come only since the release. Growing traffic gives the campaign a small lead, so that
-/// chance does not put it behind its plan.
+/// This share of the live traffic has come only since the release, which gives that campaign a lead too.
 const GROWTH: f64 = 0.7;
 /// A node takes a sample for the charts each second.
 const SAMPLED_WITHIN: Duration = Duration::from_millis(1_050);
@@ -96,6 +98,8 @@ pub struct Showcase {
 }
 
 struct Traffic {
+    /// During the history, it calls only the first node, which leads the shards. Another node takes up to a second to tell
+    /// a leader what it has placed, and hours of the history pass in that second.
     client: Client,
     audience: Audience,
     requests: u64,
@@ -118,10 +122,14 @@ impl Showcase {
         let settings = Settings { tick_ms: TICK_MS, ..Settings::default() };
         let extras = Extras { settings, shards: Some(SHARDS), pages: Some(options.pages), witnesses: Vec::new() };
         let cluster = LocalCluster::start(&env, dir, options.nodes, extras).await?;
-        let client =
-            Client::production(ClientConfig::new(cluster.addresses()))?.with_deadlines(Deadlines::each(CALL_MAX));
-        let audience = Audience::new(client.clone(), options.seed)?;
-        let traffic = Traffic { client: client.clone(), audience, requests: 0, next_regular: None };
+        let connect = |addresses: &[String]| {
+            Client::production(ClientConfig::new(addresses.to_vec()))
+                .map(|client| client.with_deadlines(Deadlines::each(CALL_MAX)))
+        };
+        let addresses = cluster.addresses();
+        let (client, first_node) = (connect(&addresses)?, connect(&addresses[..1])?);
+        let audience = Audience::new(options.seed)?;
+        let traffic = Traffic { client: first_node, audience, requests: 0, next_regular: None };
         Ok(Self { cluster, dir: dir.to_owned(), traffic, client, clock })
     }
 
@@ -136,6 +144,7 @@ impl Showcase {
     /// The cluster refuses a campaign or a setting.
     #[boxed]
     pub async fn fill(&mut self, progress: &Progress) -> anyhow::Result<()> {
+        self.unbalance().await?;
         roster::set_terms(&self.client).await?;
         catalogue::register(&self.client).await?;
         self.set_up().await?;
@@ -146,12 +155,12 @@ impl Showcase {
         let import = self.client.import_campaigns(specs, |_| ()).await?;
         ensure!(import.failed == 0, "the cluster refused campaigns of the demo: {:?}", import.failures.first());
 
-        self.play_until(CHANGED_AGO_MS, progress).await;
+        self.play_until(CHANGED_AGO_MS, EARLY_ROUND_REQUESTS, progress).await;
         for release in &RELEASES {
             self.change(release).await?;
         }
-        self.play_until(PAUSED_AGO_MS, progress).await;
-        self.unbalance().await?;
+        self.play_until(PAUSED_AGO_MS, ROUND_REQUESTS, progress).await;
+        self.traffic.client = self.client.clone();
         progress.enter("playing the last minutes");
         self.play_last_minutes().await;
         progress.enter("starting the live traffic");
@@ -207,12 +216,12 @@ impl Showcase {
     }
 
     /// Plays the history until the clock lags by at most `lag_ms`.
-    async fn play_until(&mut self, lag_ms: u64, progress: &Progress) {
+    async fn play_until(&mut self, lag_ms: u64, round_requests: u64, progress: &Progress) {
         while self.clock.lag_ms() > lag_ms {
             progress.enter(format!("playing the history, {} hours remain", self.clock.lag_ms() / HOUR_MS));
             self.clock.jump((HOUR_MS / ROUNDS_PER_HOUR).min(self.clock.lag_ms() - lag_ms));
             sleep(Duration::from_millis(TICK_MS)).await;
-            self.traffic.send(ROUND_REQUESTS, Demand::Regular).await;
+            self.traffic.send(round_requests, Demand::Regular).await;
         }
     }
 
@@ -288,7 +297,7 @@ impl Traffic {
         let mut events = Vec::new();
         for first in numbers.clone().step_by(REQUESTS_AT_ONCE as usize) {
             let at_once = first..numbers.end.min(first + REQUESTS_AT_ONCE);
-            let listening: Vec<_> = at_once.map(|number| self.audience.listen(number, demand)).collect();
+            let listening: Vec<_> = at_once.map(|number| self.audience.listen(&self.client, number, demand)).collect();
             events.extend(join_all(listening).await.into_iter().flatten());
         }
         for batch in events.chunks(andante_api::EVENTS_MAX) {
