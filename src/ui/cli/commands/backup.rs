@@ -323,12 +323,13 @@ fn describe_restore(shown: &RestoreSummary) -> String {
             "restored  {campaigns} into {shards}\n\
              digest    {digest}, verified\n\
              cluster   incarnation {incarnation}\n\
-             Tokens that the old cluster issued cannot be billed in this cluster.\n{later}"
+             This cluster cannot bill plays of tracks that the old cluster promoted.\n{later}"
         ),
     }
 }
 
 fn describe_later_spend(shown: &RestoreSummary) -> String {
+    const CHARGE: &str = "Charge the labels for that spend with `andante adjust`, because no statement includes it.";
     let made = time::show(shown.backup.begun_ms);
     let age = time::length(shown.age_ms / 1_000 * 1_000);
     let is = if shown.dry_run { "would be" } else { "is" };
@@ -336,7 +337,7 @@ fn describe_later_spend(shown: &RestoreSummary) -> String {
         LaterSpend::Ignored if shown.dry_run => {
             "They could spend that money again, unless you pass --paused or --hold-back.".to_owned()
         }
-        LaterSpend::Ignored => "They can now spend that money again, so lower their budgets by it.".to_owned(),
+        LaterSpend::Ignored => format!("They can now spend that money again, so lower their budgets by it.\n{CHARGE}"),
         LaterSpend::HeldBack => format!(
             "All their unspent money, {}, {is} held back until their flights end.\n\
              Held-back money counts as free credit. Before labels book again, charge them for what they spent since the \
@@ -344,7 +345,8 @@ fn describe_later_spend(shown: &RestoreSummary) -> String {
             money(shown.held_back_micros)
         ),
         LaterSpend::Paused => format!(
-            "The restore {} {}. Lower each budget by what the campaign spent since the backup, and then resume it.",
+            "The restore {} {}. Lower each budget by what the campaign spent since the backup, and then resume it.\n\
+             {CHARGE}",
             if shown.dry_run { "would pause" } else { "paused" },
             counted(shown.paused, "campaign")
         ),

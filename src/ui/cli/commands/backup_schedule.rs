@@ -29,6 +29,8 @@ pub(super) enum Command {
     #[command(after_help = LIST_HELP)]
     List(List),
     /// Download a backup from a bucket and verify it.
+    ///
+    /// A backup in a directory needs no download, because `andante backup restore` reads it from TARGET/NAME.
     #[command(after_help = FETCH_HELP)]
     Fetch(Fetch),
     /// Tell the cluster to stop expecting backups in a target.
