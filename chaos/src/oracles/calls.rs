@@ -14,6 +14,8 @@ use crate::{
 const WINDOW_MS: u64 = 6_000;
 /// The end of the work has reached all nodes after this time.
 const IDLE_AFTER_MS: u64 = 3_000;
+/// Replicas call their leader often for ten seconds after the last token of a capped campaign.
+const IDLE_AFTER_TRAFFIC_MS: u64 = 10_000 + IDLE_AFTER_MS;
 /// A new cluster has asked for its first allowances after this time.
 const BUSY_AFTER_MS: u64 = 15_000;
 /// What a node may send to another one in a second, on average. An idle node makes one call. The rest leaves room for
@@ -29,6 +31,8 @@ pub(super) struct Calls {
     markers: Arc<Markers>,
     /// The present stage, and when it began.
     stage: (Stage, u64),
+    /// The latest time at which clients began new work.
+    traffic_ms: u64,
     window: Option<Window>,
 }
 
@@ -40,7 +44,7 @@ struct Window {
 
 impl Calls {
     pub(super) fn new(markers: Arc<Markers>) -> Self {
-        Self { markers, stage: (Stage::Setup, 0), window: None }
+        Self { markers, stage: (Stage::Setup, 0), traffic_ms: 0, window: None }
     }
 
     fn judge(&self, world: &World, window: &Window, is_idle: bool) -> Found {
@@ -92,10 +96,15 @@ impl Oracle for Calls {
             self.stage = (stage, now_ms);
             self.window = None;
         }
+        if stage.has_new_work() {
+            self.traffic_ms = now_ms;
+        }
         let plan = &world.plan;
         let after_ms = match stage {
             // A reader of the feed keeps asking the shards for rows.
-            Stage::Finished if plan.load.feed_limit_bytes == 0 && !world.is_beyond() => IDLE_AFTER_MS,
+            Stage::Finished if plan.load.feed_limit_bytes == 0 && !world.is_beyond() => {
+                IDLE_AFTER_MS.max((self.traffic_ms + IDLE_AFTER_TRAFFIC_MS).saturating_sub(self.stage.1))
+            }
             Stage::Faults if plan.nodes >= BUSY_NODES_MIN && plan.schedule.is_empty() && !plan.load.operations => {
                 BUSY_AFTER_MS
             }
