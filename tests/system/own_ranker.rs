@@ -66,7 +66,8 @@ fn the_ranker_of_the_guide_passes() {
 fn a_stopped_check_lets_the_command_and_its_children_end() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let service = "trap 'touch service-ended; exit' TERM; touch started; while :; do sleep 1; done";
-    let script = format!("sh -c \"{service}\" & trap 'wait; touch script-ended; exit' TERM; wait");
+    // `timeout` moves the service into another process group.
+    let script = format!("timeout 600 sh -c \"{service}\" & trap 'wait; touch script-ended; exit' TERM; wait");
     let mut check = Command::new(ANDANTE);
     check.args(["demo", "--json", "--track", "nl-01", "--", "sh", "-c", &script]).current_dir(&dir);
     let mut check = Killed(check.stdout(Stdio::null()).spawn().expect("starts"));

@@ -2,6 +2,7 @@
 
 use std::{
     ffi::OsString,
+    fs,
     io::stderr,
     os::unix::process::CommandExt as _,
     process::{Child, Command, ExitStatus, Stdio},
@@ -62,6 +63,7 @@ impl TeamCommand {
 
     /// Asks all remaining processes to end, and kills those that take too long.
     pub(super) async fn end(mut self) {
+        self.add_groups_of_children();
         self.signal(Signal::TERM);
         let deadline = Instant::now() + GRACE;
         while !self.groups.is_empty() && Instant::now() < deadline {
@@ -70,11 +72,45 @@ impl TeamCommand {
         }
     }
 
+    /// A program such as `timeout` puts its child into a group of its own.
+    fn add_groups_of_children(&mut self) {
+        let processes = Process::all();
+        let is_ours = |process: &Process, groups: &[Pid]| groups.contains(&process.group);
+        while let Some(child) = processes.iter().find(|child| {
+            !is_ours(child, &self.groups)
+                && processes.iter().any(|parent| parent.id == child.parent && is_ours(parent, &self.groups))
+        }) {
+            self.groups.push(child.group);
+        }
+    }
+
     fn signal(&self, signal: Signal) {
         for group in &self.groups {
             // This fails if the group's last process has just ended.
             let _ = kill_process_group(*group, signal);
         }
+    }
+}
+
+struct Process {
+    id: Pid,
+    parent: Pid,
+    group: Pid,
+}
+
+impl Process {
+    /// The list is empty on a system without `/proc`.
+    fn all() -> Vec<Self> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        entries.filter_map(|entry| Self::parse(&fs::read_to_string(entry.path().join("stat")).ok()?)).collect()
+    }
+
+    /// Reads a line such as `17 (python) S 12 17 …`. The name may contain spaces and parentheses.
+    fn parse(stat: &str) -> Option<Self> {
+        let pid = |text: &str| Pid::from_raw(text.parse().ok()?);
+        let mut after_state = stat.rsplit_once(") ")?.1.split(' ').skip(1);
+        let id = pid(stat.split(' ').next()?)?;
+        Some(Self { id, parent: pid(after_state.next()?)?, group: pid(after_state.next()?)? })
     }
 }
 

@@ -11,13 +11,15 @@ pub(super) struct Listeners {
     positions: HashMap<String, usize>,
     /// The length of each listener's shortest history.
     shortest: HashMap<usize, usize>,
-    /// The listeners who have had a request in this run, and those with a reported play.
+    /// The listeners who have had a request in this run, and the number of reported plays of each.
     present: HashSet<usize>,
-    played: HashSet<usize>,
+    plays: HashMap<usize, usize>,
     has_grown: bool,
     /// The requests with a history whose listener had been there before, and those of them that came after a reported play.
     returns: usize,
     returns_after_play: usize,
+    /// The requests whose history was shorter than the number of those plays.
+    short_histories: usize,
 }
 
 impl Listeners {
@@ -42,21 +44,28 @@ impl Listeners {
         self.has_grown |= length > *shortest;
         *shortest = length.min(*shortest);
         self.returns += usize::from(is_back);
-        self.returns_after_play += usize::from(self.played.contains(&listener));
+        let plays = self.plays.get(&listener).copied().unwrap_or(0);
+        self.returns_after_play += usize::from(plays > 0);
+        self.short_histories += usize::from(length < plays);
     }
 
     pub(super) fn has_played(&mut self, listener: usize) {
-        self.played.insert(listener);
+        *self.plays.entry(listener).or_default() += 1;
     }
 
     pub(super) fn end_run(&mut self) {
         self.present.clear();
-        self.played.clear();
+        self.plays.clear();
     }
 
     /// If no history has ever grown, the number of requests whose history lacked a promotion that the ranker had reported.
     pub(super) fn stale_histories(&self) -> usize {
         if self.has_grown { 0 } else { self.returns_after_play }
+    }
+
+    /// Whether histories have grown, but most have lacked a reported play. The ranker may drop old entries on purpose.
+    pub(super) fn has_short_histories(&self) -> bool {
+        self.has_grown && 2 * self.short_histories > self.returns_after_play
     }
 
     /// Whether no history has grown although listeners have returned. Their requests may have been concurrent.

@@ -52,6 +52,8 @@ pub(super) struct Placement {
     pub(super) is_played_after_release: bool,
     /// Whether a play that was long enough to bill has got a final answer.
     pub(super) is_played_in_full: bool,
+    /// The longest play that was reported, or 0.
+    pub(super) play_ms: u64,
 }
 
 /// The faults of one kind.
@@ -83,7 +85,6 @@ pub(super) struct Record {
     pub(super) first_refusal: String,
     /// The calls with outcomes.
     pub(super) reports: u64,
-    pub(super) longest_play_ms: u64,
     pub(super) invalid_events: usize,
     pub(super) run_ends: Vec<Instant>,
     pub(super) shortest_run: Option<Duration>,
@@ -165,6 +166,7 @@ impl Witness for NodeWitness {
                 is_released: false,
                 is_played_after_release: false,
                 is_played_in_full: false,
+                play_ms: 0,
             });
         }
     }
@@ -183,8 +185,9 @@ impl Witness for NodeWitness {
             let is_last = event.last || is_unused;
             let is_play = !is_unused && event.stream_ms > 0;
             if is_play {
-                record.longest_play_ms = record.longest_play_ms.max(event.stream_ms);
-                if let Some(listener) = placement.listener.filter(|_| placement.run == record.run_ends.len()) {
+                let is_new = placement.play_ms == 0 && placement.run == record.run_ends.len();
+                placement.play_ms = placement.play_ms.max(event.stream_ms);
+                if let Some(listener) = placement.listener.filter(|_| is_new) {
                     record.listeners.has_played(listener);
                 }
             }

@@ -19,6 +19,9 @@ const ONE_LISTENER: &str = "All requests were for one listener. Send each listen
                             frequency cap would otherwise count all plays together.";
 const DOUBTFUL_HISTORY: &str = "No history grew, although listeners returned. Store each listener's history after a \
                                 slate, and send it with the next request.";
+const SHORT_HISTORIES: &str = "Most histories lacked plays that were reported for their listeners, so frequency caps will \
+                               not hold. Add each slate to the listener's stored history, for every listener.";
+const SHORT_PLAYS: &str = "Most plays lasted less than a second. Check that `stream_ms` is always in milliseconds.";
 
 /// The name of a mistake, what is counted, and what to say after that count.
 type Kind = (&'static str, &'static str, &'static str);
@@ -159,12 +162,7 @@ impl Verdict {
                 warnings.push(refusals.text);
             }
         }
-        if record.listeners.count() == 1 {
-            warnings.push(ONE_LISTENER.to_owned());
-        }
-        if record.listeners.doubts_histories() && record.listeners.stale_histories() == 0 {
-            warnings.push(DOUBTFUL_HISTORY.to_owned());
-        }
+        warnings.extend(doubts(record).map(str::to_owned));
         // Another mistake may already explain why the evidence is missing.
         if mistakes.is_empty() && record.node_crashes.met == 0 {
             mistakes.push(Mistake::new(NO_FAULT_MET, record.run_ends.len(), None));
@@ -199,6 +197,19 @@ impl Mistake {
     }
 }
 
+/// What may be a mistake, but may also be the shape of the test.
+fn doubts(record: &Record) -> impl Iterator<Item = &'static str> {
+    let listeners = &record.listeners;
+    let plays = record.placements.iter().filter(|it| it.play_ms > 0);
+    let doubts = [
+        (ONE_LISTENER, listeners.count() == 1),
+        (DOUBTFUL_HISTORY, listeners.doubts_histories() && listeners.stale_histories() == 0),
+        (SHORT_HISTORIES, listeners.has_short_histories()),
+        (SHORT_PLAYS, 2 * plays.clone().filter(|it| it.play_ms < 1_000).count() > plays.count()),
+    ];
+    doubts.into_iter().filter(|(_, holds)| *holds).map(|(text, _)| text)
+}
+
 /// The mistakes that concern no single placement.
 fn other_mistakes(record: &Record) -> Vec<Mistake> {
     let requests = record.requests() as usize;
@@ -218,7 +229,8 @@ fn other_mistakes(record: &Record) -> Vec<Mistake> {
     let has_no_full_play = record.placements.iter().all(|it| !it.is_billed && !it.is_played_in_full);
     if has_no_full_play && record.placements.iter().any(|it| it.stage == Stage::Finished) {
         let mut nothing = Mistake::new(NOTHING_BILLED, record.placements.len(), None);
-        nothing.text = format!("{} Its longest play had {} milliseconds.", nothing.text, record.longest_play_ms);
+        let longest_ms = record.placements.iter().map(|it| it.play_ms).max().unwrap_or(0);
+        nothing.text = format!("{} Its longest play had {longest_ms} milliseconds.", nothing.text);
         mistakes.push(nothing);
     }
     mistakes

@@ -16,6 +16,8 @@ fn ask(witness: &NodeWitness, habit: &str, number: u8) {
     let history = match habit {
         "history_never_grows" | "concurrent histories" | "a new history in each run" => Some(0),
         "keeps histories" => Some(usize::from(number / 20)),
+        "keeps only the last slate" => Some(usize::from(number >= 20)),
+        "keeps one listener's history" => Some(if listener == 0 { usize::from(number / 20) } else { 0 }),
         _ => None,
     };
     witness.asked(&request, history);
@@ -107,7 +109,9 @@ fn a_correct_test_of_any_shape_passes_and_only_doubts_get_a_warning() {
         ("two late replies", ""),
         ("replies lost in crashes", ""),
         ("releases after each play", ""),
-        ("one full play", ""),
+        ("one full play", SHORT_PLAYS),
+        ("keeps only the last slate", SHORT_HISTORIES),
+        ("keeps one listener's history", SHORT_HISTORIES),
         ("keeps histories", ""),
         ("a new history in each run", ""),
         ("one listener", ONE_LISTENER),
