@@ -66,8 +66,11 @@ pub struct Recording {
     contents: Contents,
     /// How much later the requests are played than the file has them.
     shift_ms: u64,
-    /// Whether some candidates had no stream chance.
+    /// Whether some candidates had no stream chance, and whether some had one.
     pub(super) lacks_chances: bool,
+    has_chances: bool,
+    /// Why a node would refuse the first surface that is invalid.
+    surface_refusal: Option<String>,
     lacks_listeners: bool,
     /// Whether some times had no zone.
     assumes_utc: bool,
@@ -124,6 +127,18 @@ impl Names {
         self.list.push(name.to_owned());
         self.list.len() - 1
     }
+
+    /// Numbers the names again in alphabetical order. Returns the new number for each former one.
+    fn sort(&mut self) -> Vec<usize> {
+        self.list.sort_unstable();
+        let mut renumbered = vec![0; self.list.len()];
+        for (new, name) in self.list.iter().enumerate() {
+            if let Some(number) = self.numbers.get_mut(name) {
+                renumbered[std::mem::replace(number, new)] = new;
+            }
+        }
+        renumbered
+    }
 }
 
 impl Recording {
@@ -139,7 +154,7 @@ impl Recording {
 
     /// Orders the requests, of which there is at least one, and sums them up.
     fn finished(mut self) -> Self {
-        self.requests.sort_by_key(|request| request.now_ms);
+        self.sort();
         let [first_ms, end_ms] = self.span_ms();
         let mut sizes = Vec::from_iter(self.requests.iter().map(|request| request.candidates.len()));
         sizes.sort_unstable();
@@ -158,6 +173,16 @@ impl Recording {
         self.requests.iter_mut().for_each(|request| request.now_ms += self.shift_ms);
         self.join_visits();
         self
+    }
+
+    /// Puts the requests in the order of time. Chance is drawn by numbers, so those must not depend on the order of the files.
+    fn sort(&mut self) {
+        let (tracks, listeners) = (self.tracks.sort(), self.listeners.sort());
+        for request in &mut self.requests {
+            request.listener = listeners[request.listener];
+            request.candidates.iter_mut().for_each(|of| of.track = tracks[of.track as usize] as u32);
+        }
+        self.requests.sort_by_key(|request| (request.now_ms, request.listener, &self.surfaces.list[request.surface]));
     }
 
     /// Gives each request the number of its visit. A request continues the previous one of its listener and surface if it
@@ -207,7 +232,14 @@ impl Recording {
                      The file has {invalid_candidates} of them. Turn unbounded scores into probabilities, for example with a sigmoid."
                 ),
             ),
-            (self.assumes_utc, "Times without a zone are in UTC."),
+            (self.assumes_utc, "The requests' times have no zone, so they are read as UTC, whatever --time-zone says."),
+            (
+                self.surface_refusal.is_some(),
+                &format!(
+                    "The replay also plays requests that a node would refuse for their surface. {}.",
+                    self.surface_refusal.as_deref().unwrap_or_default()
+                ),
+            ),
             (
                 LIKE_SECONDS.contains(&first_ms),
                 "at_ms is in milliseconds, although its values look like seconds. If they are, multiply them by 1,000.",
@@ -220,6 +252,10 @@ impl Recording {
             (
                 self.lacks_chances,
                 &format!("Without a stream chance, a listener who reaches a track streams it with {chance}."),
+            ),
+            (
+                self.lacks_chances && self.has_chances,
+                "Only some rows have a stream chance. Give every row one, to get a single figure for the revenue.",
             ),
             (
                 self.campaigns.is_empty(),

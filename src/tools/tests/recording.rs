@@ -134,6 +134,7 @@ fn every_format_and_layout_gives_the_same_replay() {
     let expected = result(few_listeners_as_json());
     for (header, row) in [
         ("at_ms,listener,track_id,relevance", "T,L,a,1\nT,L,b,0.9"),
+        ("at_ms,listener,track_id,relevance", "T,L,a,1\nT,L.0,b,0.9"),
         ("Relevance;Track ID;Timestamp;Listener ID;Request ID", "1,000;a;T;L;T\n0,900;b;T;L;T\n0,5;b;T;L;T"),
         ("at_ms\tlistener\ttrack_ids\trelevances", "T\tL\t['a', 'b']\t[1, 0.9]\nT\tL\t[]\t[]"),
         ("at_ms,listener,track_ids,relevances", "T,L,\"['a'\n 'b']\",[1.  0.9]"),
@@ -152,6 +153,30 @@ fn every_format_and_layout_gives_the_same_replay() {
         ),
     ] {
         assert_eq!(result(Recording::read(&rows(header, row)).expect(row)), expected, "{row}");
+    }
+}
+
+#[test]
+fn the_order_of_requests_and_the_number_format_of_ids_change_nothing() {
+    let replay = |spellings: &[&str], is_reversed: bool| {
+        let mut rows = Vec::from_iter((0..600).map(|number: usize| {
+            let (at_ms, zeros) = (START_MS + number as u64 / 2 * 20_000, spellings[number % spellings.len()]);
+            format!("{at_ms},{}{zeros},{}{zeros};20{zeros},1;0.9,0.5\n", 1 + number % 50, 1 + number % 7)
+        }));
+        if is_reversed {
+            rows.reverse();
+        }
+        let mut recording =
+            Recording::read(&format!("at_ms,listener,track_ids,relevances,stream_chance\n{}", rows.concat())).unwrap();
+        assert!(!recording.assumptions().concat().contains("chance"));
+        let booked = campaign("b", vec![format!("20{}", spellings[0])], 100, [START_MS, START_MS + 2 * HOUR_MS]);
+        recording.add_campaigns(vec![(2, booked)], START_MS).unwrap();
+        run(&Options { recording: Some(Arc::new(recording)), slate_length: Some(1), ..Options::default() }).unwrap()
+    };
+    let expected = replay(&[""], false);
+    assert!(expected.placements > 0);
+    for other in [replay(&[""], true), replay(&[".0", "", "000e-3"], false)] {
+        assert_eq!(format!("{other:?}"), format!("{expected:?}"));
     }
 }
 
@@ -183,6 +208,7 @@ fn a_wrong_table_is_refused_with_its_place_and_its_remedy() {
         (rows("time,timestamp,listener,track_id,relevance", ""), "time and timestamp mean the same"),
         (rows("time,listener,track_ids,relevances", "T,L,a;b,1"), "line 2, relevances: it has 1 entries"),
         (rows(usual, "1.70407E+12,L,a,1"), "line 2, time: \"1.70407E+12\" has lost digits"),
+        (rows(usual, "14.03.2027 00:02:57,L,a,1"), "give that column the format YYYY-MM-DD hh:mm:ss"),
         (rows(usual, "T,4.61169E+18,a,1"), "line 2, listener: \"4.61169E+18\" has lost digits"),
         (format!("at_ms,listener,track_ids,relevances\n{rounded}"), "line 2: all times end in six zeros"),
         (rows(usual, "T,L,a,1\nT,L,b,1") + "5,u,a,1\n5,u,b,1", "from 1970-01-01T00:00:00Z (line 242)"),
@@ -204,6 +230,13 @@ fn a_recording_knows_what_makes_its_replay_doubtful() {
     assert_eq!([1, 2].map(|length| read(1).requests_without_choice(length)), [0, 120]);
     let invalid = Recording::read(&rows("at_ms,listener,track_ids,relevances", "T,L,a;b,1;-1")).unwrap();
     assert!(invalid.assumptions().concat().contains("has 120 of them") && invalid.requests_without_choice(1) == 120);
+    for (row, doubt) in [
+        ("T,L,Home Feed,a,1,\nT,L,Home Feed,b,1,", "\"Home Feed\" is not a valid surface"),
+        ("T,L,radio,a,1,\nT,L,radio,b,1,0.5", "Only some rows have a stream chance"),
+    ] {
+        let recording = Recording::read(&rows("at_ms,listener,surface,track_id,relevance,stream_chance", row)).unwrap();
+        assert!(recording.assumptions().concat().contains(doubt), "{:?}", recording.assumptions());
+    }
 }
 
 #[test]

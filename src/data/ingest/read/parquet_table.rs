@@ -41,10 +41,15 @@ impl ParquetTable {
 
     /// The names of the columns. A member of a struct has only its own name.
     pub fn header(&self) -> Vec<String> {
-        let is_name =
-            |part: &&String| !matches!(part.as_str(), "list" | "element" | "item" | "array" | "bag" | "array_element");
-        let columns = self.footer.file_metadata().schema_descr().columns().iter();
-        columns.map(|column| column.path().parts().iter().rfind(is_name).cloned().unwrap_or_default()).collect()
+        self.footer.file_metadata().schema_descr().columns().iter().map(|column| name(column)).collect()
+    }
+
+    /// Whether one of these columns has timestamps without a time zone.
+    pub fn lacks_zone(&self, columns: &[usize]) -> bool {
+        columns.iter().any(|column| {
+            let column = self.footer.file_metadata().schema_descr().column(*column);
+            matches!(column.logical_type_ref(), Some(LogicalType::Timestamp(time)) if !time.is_adjusted_to_u_t_c)
+        })
     }
 
     /// Reads these columns of all rows. A timestamp becomes a number of milliseconds.
@@ -73,6 +78,16 @@ impl ParquetTable {
             Ok(())
         })
     }
+}
+
+/// The last part of a column's path. Writers add up to two parts for a list, which are left out.
+fn name(column: &ColumnDescriptor) -> String {
+    let is_of_list = |part: &str| matches!(part, "list" | "element" | "item" | "array" | "bag" | "array_element");
+    let parts = column.path().parts();
+    let trailing = parts.iter().skip(1).rev().take_while(|part| is_of_list(part)).count();
+    // A third such part is a member of the list's entries.
+    let left_out = if column.max_rep_level() == 0 || trailing == 3 { 0 } else { trailing };
+    parts.iter().nth_back(left_out).cloned().unwrap_or_default()
 }
 
 /// The library panics on some kinds of damage.

@@ -7,9 +7,25 @@ use super::{AT_MAX_MS, NO_MARKET, columns::Column};
 
 /// What programs write for a missing number, apart from NaN.
 const NO_NUMBER: [&str; 8] = ["", "null", "none", "na", "n/a", "#n/a", "<na>", "\\n"];
+const LOCAL_DATE_REMEDY: &str = "In a spreadsheet, give that column the format YYYY-MM-DD hh:mm:ss";
 
 /// Reads a time with its zone, as UTC milliseconds.
 pub(super) type ReadTime = fn(&str) -> Result<u64, String>;
+
+/// The digits of an id that was stored as a floating-point or decimal number, such as `1019.0` or `1019000e-3`. pandas does
+/// that to a column of integers once it has had a missing value.
+pub(super) fn without_decimals(id: &str) -> &str {
+    let (whole, decimals) = match id.split_once("e-") {
+        Some((digits, scale)) => {
+            let point = scale.parse().ok().and_then(|scale| digits.len().checked_sub(scale));
+            point.and_then(|point| digits.split_at_checked(point)).unwrap_or_default()
+        }
+        None => id.split_once('.').unwrap_or_default(),
+    };
+    let is_whole = !whole.is_empty() && whole.bytes().all(|byte| byte.is_ascii_digit());
+    let is_zero = !decimals.is_empty() && decimals.bytes().all(|byte| byte == b'0');
+    if is_whole && is_zero { whole } else { id }
+}
 
 /// The value of one column. A column that the file lacks has no name and no text.
 #[derive(Default)]
@@ -59,6 +75,11 @@ impl<'a> Cell<'a> {
         self.undamaged(0)
     }
 
+    /// Like [`Cell::single`], for an id.
+    pub(super) fn id(&self) -> Result<&str, String> {
+        self.single().map(without_decimals)
+    }
+
     fn undamaged(&self, at: usize) -> Result<&str, String> {
         let text = self.texts.get(at).map_or("", String::as_str);
         if value::has_lost_digits(text) {
@@ -69,7 +90,7 @@ impl<'a> Cell<'a> {
     }
 
     pub(super) fn track_id(&self, at: usize) -> Result<&str, String> {
-        let id = Some(self.undamaged(at)?).filter(|id| (1..=TRACK_BYTES_MAX).contains(&id.len()));
+        let id = Some(without_decimals(self.undamaged(at)?)).filter(|id| (1..=TRACK_BYTES_MAX).contains(&id.len()));
         id.ok_or_else(|| self.unexpected(at, &format!("an id of 1 to {TRACK_BYTES_MAX} bytes")))
     }
 
@@ -95,7 +116,11 @@ impl<'a> Cell<'a> {
                 read_time(&format!("{text}Z")).map_err(|_| why)
             }),
         };
-        let ms = read.map_err(|why| format!("{}: {why}", self.header))?;
+        let is_local_date = text.split_whitespace().next().is_some_and(|day| day.matches(['.', '/']).count() == 2);
+        let ms = read.map_err(|why| match is_local_date {
+            true => format!("{}. {LOCAL_DATE_REMEDY}", self.unexpected(0, "a time like 2027-03-14T08:00:00Z")),
+            false => format!("{}: {why}", self.header),
+        })?;
         if ms >= AT_MAX_MS {
             return Err(self.unexpected(0, "a time in milliseconds like 1805011200000"));
         }

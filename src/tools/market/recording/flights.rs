@@ -11,7 +11,7 @@ use andante_campaign::{markets::served_as, proto::Spec};
 use andante_rules::review::stored_settings;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{NO_MARKET, Recording};
+use super::{NO_MARKET, Recording, cell::without_decimals};
 use crate::{
     chance::uniform,
     market::{DAY_MS, FLIGHT_MIN_MS},
@@ -111,7 +111,8 @@ fn validated(sheet: Vec<(u64, CampaignSpec)>, now_ms: u64) -> Result<Vec<Spec>, 
     }
     let mut specs = Vec::new();
     let mut positions = HashMap::new();
-    for (line, given) in sheet {
+    for (line, mut given) in sheet {
+        given.track_ids.iter_mut().for_each(|id| id.truncate(without_decimals(id).len()));
         // The flight may be over by now.
         let created_ms = if given.start_ms > 0 { given.start_ms } else { now_ms };
         let spec = stored_settings(&given, created_ms).map_err(|violations| {

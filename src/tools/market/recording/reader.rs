@@ -5,6 +5,7 @@ use std::{
     io::Cursor,
 };
 
+use andante_campaign::spec::wrong_surface;
 use andante_files::{
     json::Document,
     name::is_same,
@@ -148,6 +149,11 @@ impl RequestReader {
         self.mapped.iter().cloned().collect()
     }
 
+    /// Notes that times were taken to be in UTC, although their file names no zone.
+    pub fn note_missing_zone(&mut self) {
+        self.recording.assumes_utc = true;
+    }
+
     /// Adds a row. Its place is a word such as `line`, and a number.
     ///
     /// # Errors
@@ -180,6 +186,9 @@ impl RequestReader {
             [&mut relevances, &mut tracks, &mut chances].into_iter().for_each(Cell::split);
         }
         let has_chances = !chances.is_empty();
+        if chances.name == "stream_chance" && chances.texts.len() == 1 {
+            chances.texts.resize(tracks.texts.len(), chances.text().to_owned());
+        }
         for other in [Some(&relevances), has_chances.then_some(&chances)].into_iter().flatten() {
             if other.texts.len() != tracks.texts.len() {
                 let [entries, expected] = [other, &tracks].map(|cell| cell.texts.len());
@@ -194,6 +203,7 @@ impl RequestReader {
         }
         let position = self.request([&time, &listener, &surface, &market, &id], tracks.is_list, place)?;
         self.recording.lacks_chances |= !has_chances;
+        self.recording.has_chances |= has_chances;
         for at in 0..tracks.texts.len() {
             let track = self.recording.tracks.number(tracks.track_id(at)?) as u32;
             let relevance = relevances.relevance(at, self.has_decimal_commas)?;
@@ -230,8 +240,9 @@ impl RequestReader {
         let (now_ms, lacks_zone) = time.time_ms(self.read_time)?;
         self.recording.assumes_utc |= lacks_zone;
         let market = market.market()?;
-        let Recording { listeners, surfaces, requests, lacks_listeners, reuses_ids, .. } = &mut self.recording;
-        let listener = match listener.single()? {
+        let Recording { listeners, surfaces, requests, lacks_listeners, reuses_ids, surface_refusal, .. } =
+            &mut self.recording;
+        let listener = match listener.id()? {
             "" if self.is_decision => {
                 *lacks_listeners = true;
                 listeners.number(&format!("\n{}", requests.len()))
@@ -239,11 +250,15 @@ impl RequestReader {
             "" => return Err(listener.unexpected(0, "an id")),
             name => listeners.number(name),
         };
-        let surface = surfaces.number(&surface.single()?.to_ascii_lowercase());
+        let surface = surface.single()?;
+        if surface_refusal.is_none() && !surface.is_empty() {
+            *surface_refusal = wrong_surface(surface);
+        }
+        let surface = surfaces.number(&surface.to_ascii_lowercase());
         if surface >= SURFACES_MAX {
             return Err(format!("surface: a file may have at most {SURFACES_MAX} surfaces"));
         }
-        let id = id.single()?;
+        let id = id.id()?;
         let has_id = !id.is_empty();
         if has_id || !has_lists {
             let key = (listener, surface, xxh3_64(id.as_bytes()));

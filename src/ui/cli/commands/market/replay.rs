@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use andante_api::v1::CampaignState;
 use andante_tools::market::{Options, Recording, SHEET_CAMPAIGNS_MAX, Sweep};
 use andante_ui_shared::{
     campaign::{
@@ -70,9 +71,19 @@ pub(super) fn read(path: &Path, args: &Args) -> anyhow::Result<(Recording, Vec<S
 fn add_campaigns(recording: &mut Recording, path: &Path, reading: &Reading) -> anyhow::Result<Vec<String>> {
     let mut sheet = Vec::new();
     let mut refusal = None;
+    let mut stopped = None;
     let findings = file::each(path, SHEET_BYTES_MAX, reading, |given| {
         if let Some(why) = given.refusal {
             refusal.get_or_insert(format!("line {}, {}: {why}", given.line, given.spec.name));
+        }
+        if given.settled_micros > 0 || given.state.is_some_and(|state| state != CampaignState::Active) {
+            stopped.get_or_insert_with(|| {
+                format!(
+                    "Campaigns that the sheet shows as paused, ended or partly spent, such as {} on line {}, run with their \
+                     whole budgets. Remove those that should not.",
+                    given.spec.name, given.line
+                )
+            });
         }
         // One campaign too many is enough for the error.
         sheet.extend((sheet.len() <= SHEET_CAMPAIGNS_MAX).then_some((given.line, given.spec)));
@@ -81,7 +92,7 @@ fn add_campaigns(recording: &mut Recording, path: &Path, reading: &Reading) -> a
         return Err(wrong(path, why).into());
     }
     let notes = recording.add_campaigns(sheet, time::command_ms()).map_err(|why| wrong(path, why))?;
-    Ok([findings.notes(), notes].concat())
+    Ok([findings.notes(), Vec::from_iter(stopped), notes].concat())
 }
 
 /// Runs `play`, which plays the market this many times, and shows how far it is.

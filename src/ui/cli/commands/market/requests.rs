@@ -60,6 +60,9 @@ pub(super) fn read(path: &Path, reading: &Reading) -> anyhow::Result<(Recording,
 fn read_file(path: &Path, reader: &mut RequestReader) -> anyhow::Result<()> {
     let read = match ParquetTable::open(path).map_err(|why| wrong(path, why))? {
         Some(file) => reader.columns(&file.header()).and_then(|(columns, wanted)| {
+            if file.lacks_zone(&wanted) {
+                reader.note_missing_zone();
+            }
             file.read(&wanted, &mut |row, fields| reader.add(&columns, ("row", row), fields))
         }),
         None => reader.read_text(text::read(path, RECORDING_BYTES_MAX).map_err(unread)?),
