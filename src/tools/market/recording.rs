@@ -177,7 +177,8 @@ impl Recording {
 
     /// Puts the requests in the order of time. Chance is drawn by numbers, so those must not depend on the order of the files.
     fn sort(&mut self) {
-        let (tracks, listeners) = (self.tracks.sort(), self.listeners.sort());
+        let tracks = self.tracks.sort();
+        let listeners = self.listeners.sort();
         for request in &mut self.requests {
             request.listener = listeners[request.listener];
             request.candidates.iter_mut().for_each(|of| of.track = tracks[of.track as usize] as u32);

@@ -160,7 +160,8 @@ fn every_format_and_layout_gives_the_same_replay() {
 fn the_order_of_requests_and_the_number_format_of_ids_change_nothing() {
     let replay = |spellings: &[&str], is_reversed: bool| {
         let mut rows = Vec::from_iter((0..600).map(|number: usize| {
-            let (at_ms, zeros) = (START_MS + number as u64 / 2 * 20_000, spellings[number % spellings.len()]);
+            let at_ms = START_MS + number as u64 / 2 * 20_000;
+            let zeros = spellings[number % spellings.len()];
             format!("{at_ms},{}{zeros},{}{zeros};20{zeros},1;0.9,0.5\n", 1 + number % 50, 1 + number % 7)
         }));
         if is_reversed {

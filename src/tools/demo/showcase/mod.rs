@@ -127,7 +127,8 @@ impl Showcase {
                 .map(|client| client.with_deadlines(Deadlines::each(CALL_MAX)))
         };
         let addresses = cluster.addresses();
-        let (client, first_node) = (connect(&addresses)?, connect(&addresses[..1])?);
+        let client = connect(&addresses)?;
+        let first_node = connect(&addresses[..1])?;
         let audience = Audience::new(options.seed)?;
         let traffic = Traffic { client: first_node, audience, requests: 0, next_regular: None };
         Ok(Self { cluster, dir: dir.to_owned(), traffic, client, clock })
