@@ -1,7 +1,8 @@
 //! No month of an opt-in is missed or doubled. A selected track is in exactly one carrier in each month, any other track
 //! is in none, and every export says the same for every moment.
 //!
-//! The oracle keeps its own list of each track's changes. While a change is under way, either answer is right.
+//! The oracle keeps its own list of each track's changes. While a change is under way, either answer is right. An export reads
+//! one shard after the other, so it may see a track in both shards if a change moves the track meanwhile.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -84,6 +85,11 @@ fn is_selected(decisions: &[Decision], at_ms: u64) -> Option<bool> {
     known
 }
 
+/// Whether a change that may have begun by this moment was still under way when this export began.
+fn has_raced(decisions: &[Decision], export: &ExportOptInsResponse, at_ms: u64) -> bool {
+    !export.is_final && decisions.iter().any(|one| one.earliest_ms <= at_ms && export.until_ms <= one.latest_ms)
+}
+
 fn check_count(what: &str, (owner, track): &(String, String), count: usize, expected: Option<bool>) -> Found {
     if count <= 1 && expected.is_none_or(|is_selected| count == usize::from(is_selected)) {
         return Ok(());
@@ -156,11 +162,29 @@ impl Oracle for OptIns {
                 let spans: Vec<_> = own.map(|record| record.from_ms..record.until_ms).collect();
                 for at_ms in (epoch_ms()..export.until_ms).step_by(STEP_MS) {
                     let count = spans.iter().filter(|span| span.contains(&at_ms)).count();
+                    if count == 2 && has_raced(decisions, export, at_ms) {
+                        continue;
+                    }
                     check_count("an export", id, count, is_selected(decisions, at_ms))
                         .map_err(|what| format!("{what} at {at_ms}; its times are {spans:?}"))?;
                 }
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_export_during_a_change_may_have_a_track_twice() {
+        let change = [Decision { is_selected: true, from_next_month: false, earliest_ms: 100, latest_ms: 200 }];
+        let export = |until_ms: u64, is_final: bool| ExportOptInsResponse { until_ms, is_final, ..Default::default() };
+        assert!(has_raced(&change, &export(150, false), 120));
+        assert!(!has_raced(&change, &export(150, false), 99), "the change had not begun at that moment");
+        assert!(!has_raced(&change, &export(201, false), 120), "the change had ended before the export");
+        assert!(!has_raced(&change, &export(150, true), 120));
     }
 }
