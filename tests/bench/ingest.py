@@ -1,6 +1,6 @@
 """Measures `andante ingest` and the Kafka consumer against their targets. The exit code is 1 if one is missed.
 
-It needs Linux, and 2 GB of temporary space for `memory`. `rate` also needs the program `batches` beside PROGRAM.
+It needs Linux, and 2 GB of temporary space for `memory`. `rate` also needs the benchmarks' program `batches`.
 
     cargo build --release -p andante -p andante-bench --bins
     pip install './src/client/python[kafka]' pyarrow
@@ -42,6 +42,7 @@ LATENCY_MAX_S = 1.0
 class Bench:
     program: Path
     baseline: Path
+    batches: Path
     scale: float
     first_port: int
     folder: Path
@@ -129,7 +130,7 @@ def rate(bench: Bench) -> bool:
         # Writing the file to the disk would otherwise delay the syncs of the side that reads it.
         os.sync()
         if side == "client":
-            command = [bench.program.with_name("batches"), cluster.addresses, file]
+            command = [bench.batches, cluster.addresses, file]
             seconds[side].append(float(subprocess.check_output(command)))
         else:
             began = time.monotonic()
@@ -255,15 +256,17 @@ def main() -> int:
     parser.add_argument("program", type=Path)
     parser.add_argument("measurements", nargs="+", choices=MEASUREMENTS)
     parser.add_argument("--baseline", type=Path, help="An earlier program for `formats`. The default is PROGRAM.")
+    parser.add_argument("--batches", type=Path, help="The program `batches`. By default it is beside PROGRAM.")
     parser.add_argument("--scale", type=float, default=1.0, help="A factor for all sizes, such as 0.01.")
     parser.add_argument("--first-port", type=int, default=0, help="The first of the nodes' nine ports.")
     args, missed = parser.parse_args(), []
     baseline = (args.baseline or args.program).resolve()
+    batches = (args.batches or args.program.with_name("batches")).resolve()
     for name in args.measurements:
         print(f"== {name}: {MEASUREMENTS[name].__doc__}", flush=True)
         with TemporaryDirectory() as folder, Processes() as processes:
             if not MEASUREMENTS[name](
-                Bench(args.program.resolve(), baseline, args.scale, args.first_port, Path(folder), processes)
+                Bench(args.program.resolve(), baseline, batches, args.scale, args.first_port, Path(folder), processes)
             ):
                 missed.append(name)
     print(f"Missed: {', '.join(missed)}" if missed else "All targets were met.")

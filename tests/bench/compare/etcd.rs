@@ -123,7 +123,7 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>
     let length = Duration::from_secs(args.seconds.into());
     let mut rows = Vec::new();
     // More than a cluster settles on two cores.
-    for (batch, tokens_per_s) in [(1, 30_000), (100, 400_000)] {
+    for (batch, tokens_per_s) in [(1, 60_000), (100, 800_000)] {
         let tokens = tokens_per_s * (length + super::scores::WARM_UP).as_secs() as usize;
         let mut row = Row::new(format!("settles beside etcd's puts, {batch} per call"));
         for _ in 0..args.rounds {

@@ -42,7 +42,7 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime, one_thread: &Runtime) -> a
         cluster.until_balanced();
         let settled = Settled::new(&cluster).await?;
         let reader = Reader::start(&cluster).await?;
-        let figure = settled.measure(10, 1_500_000, args.clients, LAG_LOAD).await?;
+        let figure = settled.measure(10, 3_000_000, args.clients, LAG_LOAD).await?;
         reader.stop().await?.print(&format!("three nodes at {:.0} billings a second", figure.per_s));
         anyhow::Ok(())
     })?;

@@ -32,7 +32,7 @@ const MARKETS: [&str; 30] = [
 const HOUR_MS: u64 = 3_600_000;
 
 /// The outcomes in one call, each with more outcomes a second than a node settles in such calls.
-const BATCHES: [(usize, usize); 2] = [(1, 50_000), (100, 700_000)];
+const BATCHES: [(usize, usize); 2] = [(1, 100_000), (100, 1_500_000)];
 
 /// One node of each of two programs. They take turns.
 pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<Row>> {
