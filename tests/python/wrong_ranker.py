@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import grpc
 
-from andante import Client, ListenerHistory, OutcomeBatcher, TransientError, last_report, not_used
+from andante import Client, History, OutcomeBatcher, TransientError, last_report, not_used
 from andante.v1.outcome_pb2 import ReportRequest, ReportResponse
 from andante.v1.score_pb2 import ScoreRequest
 
@@ -18,7 +18,7 @@ ADDRESSES = os.environ["ANDANTE_ADDR"].split(",")
 def place(client, listener):
     if MISTAKE != "no_slate_length":
         market = "se" if MISTAKE == "refused_requests" and listener.endswith("1") else "SE"
-        history = ListenerHistory() if MISTAKE == "history_never_grows" else None
+        history = History() if MISTAKE == "history_never_grows" else None
         slate = client.build_slate(
             RELEVANCES, 2, listener_id=listener, surface="radio", market=market, history=history, deadline_s=30
         )
