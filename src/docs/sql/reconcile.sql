@@ -2,7 +2,12 @@
 -- It needs feed.sql and ledgers.json.
 WITH ledgers AS (
     SELECT c.spec.name AS campaign, c.incarnation, c.ledger.settled_micros - c.ledger.credited_micros AS ledger_micros
-    FROM (SELECT unnest(campaigns) AS c FROM read_json('ledgers.json', maximum_object_size = 2000000000))
+    FROM (
+        SELECT unnest(campaigns) AS c
+        FROM read_json('ledgers.json', maximum_object_size = 2000000000, columns = {
+            campaigns: 'STRUCT(spec STRUCT(name TEXT), incarnation BIGINT, ledger STRUCT(settled_micros BIGINT, credited_micros BIGINT))[]'
+        })
+    )
 ), exported AS (
     SELECT campaign, incarnation, sum(amount_micros) AS exported_micros,
         arg_max(settled_micros - credited_micros, position) AS total_micros

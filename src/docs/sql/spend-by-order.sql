@@ -4,6 +4,6 @@ WITH campaigns AS (
     SELECT DISTINCT ON (campaign, incarnation) campaign, incarnation, labels, display_name, time_zone
     FROM feed WHERE labels IS NOT NULL ORDER BY position DESC
 )
-SELECT c.labels->>'order' AS order_number, c.display_name, c.time_zone, sum(amount) AS spend
+SELECT c.labels->>'order' AS order_number, c.display_name, c.time_zone, coalesce(sum(amount), 0) AS spend
 FROM feed LEFT JOIN campaigns c USING (campaign, incarnation)
 GROUP BY ALL ORDER BY ALL;

@@ -7,7 +7,7 @@ use andante_client::ClaimOptions;
 use andante_testkit::cluster::until;
 use serde_json::{Value, json};
 
-use super::duckdb::{DuckDb, SCHEMA, guide_query};
+use super::duckdb::{DuckDb, FILES, SCHEMA, guide_query};
 use crate::common::{
     plays::{PRICE_MICROS, Plays},
     workload::{request, stream},
@@ -110,6 +110,16 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     let expected = [json!(["PO-7", "Spring", "UTC"]), json!(["PO-8", null, "UTC"])];
     assert_eq!(orders.iter().take(2).map(described).collect::<Vec<_>>(), expected);
     assert_eq!(orders.iter().map(micros).sum::<u64>(), (earlier + paid) as u64 * PRICE_MICROS);
+
+    // An order that has not had a play yet has spent zero.
+    let only_changes = format!("CREATE OR REPLACE VIEW feed AS FROM {FILES} WHERE kind = 'change'");
+    let orders = query(&format!("{only_changes};\n{}", guide_query("Spend by order.")));
+    assert_eq!(orders.iter().find(|row| row["order_number"] == "PO-8").map(micros), Some(0), "{orders:?}");
+
+    // A cluster without campaigns has nothing to reconcile.
+    let (ledgers, _) = plays.exits(0, "campaign list --owner nobody --json");
+    fs::write(plays.path("ledgers.json"), ledgers).expect("writes");
+    assert_eq!(query(guide_query("Reconcile with the ledger.")), Vec::<Value>::new());
 
     // Count the placements by whether they were held out and streamed, and by their cost.
     let mut placements = BTreeMap::new();
