@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use jiff::Timestamp;
 use parquet::{
     basic::{ConvertedType, LogicalType, TimeUnit},
     column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
@@ -178,6 +179,7 @@ impl Chunk {
             Some(exponent) => Stored::Number(format!("{number}e{exponent}")),
         };
         let is_interval = self.column.converted_type() == ConvertedType::INTERVAL;
+        let is_date = self.column.converted_type() == ConvertedType::DATE;
         let is_uuid = matches!(self.column.logical_type_ref(), Some(LogicalType::Uuid));
         let bytes = |bytes: ByteArray| match bytes.data() {
             uuid if is_uuid => Stored::Bytes(uuid_text(uuid).as_str().into()),
@@ -195,6 +197,7 @@ impl Chunk {
         let present = self.column.max_def_level();
         match &mut self.reader {
             ColumnReader::BoolColumnReader(reader) => values(reader, count, present, Stored::Flag),
+            ColumnReader::Int32ColumnReader(reader) if is_date => values(reader, count, present, date),
             ColumnReader::Int32ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
             ColumnReader::Int64ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
             ColumnReader::FloatColumnReader(reader) => {
@@ -212,6 +215,14 @@ impl Chunk {
                 Err(ParquetError::General(format!("the column {} holds timestamps", self.column.path())))
             }
         }
+    }
+}
+
+/// A date as a text file has it. Its number of days since 1970 would be taken for milliseconds.
+fn date(days: i32) -> Stored {
+    match Timestamp::from_millisecond(i64::from(days) * DAY_MS.cast_signed()) {
+        Ok(start) => Stored::Bytes(start.strftime("%F").to_string().as_str().into()),
+        Err(_) => Stored::Null,
     }
 }
 

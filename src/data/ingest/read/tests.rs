@@ -4,7 +4,7 @@ use std::{io::Write as _, sync::Arc};
 
 use ::parquet::{
     basic::Compression,
-    data_type::{ByteArray, ByteArrayType, Int64Type},
+    data_type::{ByteArray, ByteArrayType, Int32Type, Int64Type},
     file::{
         properties::{WriterProperties, WriterVersion},
         writer::SerializedFileWriter,
@@ -12,13 +12,13 @@ use ::parquet::{
     schema::parser::parse_message_type,
 };
 use andante_api::json::token_to_text;
-use andante_files::text::LINE_BYTES_MAX;
+use andante_files::{table::Field, text::LINE_BYTES_MAX};
 use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{MappingOptions, Play};
+use crate::{MappingOptions, ParquetTable, Play};
 
 const TOKEN: [u8; 64] = {
     let mut token = [0xfb; 64];
@@ -296,6 +296,28 @@ fn parquet(compression: Compression, version: WriterVersion) -> Vec<u8> {
         group.close().unwrap();
     }
     writer.into_inner().unwrap()
+}
+
+#[test]
+fn a_parquet_date_is_read_as_a_date_and_not_as_a_number() {
+    let schema = Arc::new(parse_message_type("message requests { required int32 at_ms (DATE); }").unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut writer = SerializedFileWriter::new(file.as_file(), schema, Arc::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    column.typed::<Int32Type>().write_batch(&[20_822, -1, i32::MAX], None, None).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    writer.close().unwrap();
+
+    let mut texts = Vec::new();
+    let mut each = |_, fields: Vec<Field>| {
+        let [Field::One(text)] = &fields[..] else { panic!("a row has one date") };
+        texts.push(text.clone());
+        Ok(())
+    };
+    ParquetTable::open(file.path()).unwrap().unwrap().read(&[0], &mut each).unwrap();
+    assert_eq!(texts, ["2027-01-04", "1969-12-31", ""]);
 }
 
 fn of_parquet() -> Value {
