@@ -34,23 +34,23 @@ struct Service {
 
 impl Service {
     fn observed(&self) -> Observed {
-        let mut funnels = Vec::new();
+        let mut funnels = BTreeMap::new();
         for (age, (surfaces, _)) in self.window.iter().rev().enumerate() {
             for (surface, [requests, valid, candidates, placements, played, billed]) in surfaces {
                 let counts = [*requests, *valid, *candidates, *placements, played + self.unused, *played, *billed];
-                let latest = counts.map(|count| if age == 0 { count * 2 / 3 } else { 0 });
-                let causes = (0..STEPS).map(|step| format!("cause {step} on {surface}")).collect();
-                let surface = (*surface).to_owned();
-                let latest_counts = latest.into();
-                funnels.push(SurfaceFunnel {
-                    surface,
-                    counts: counts.into(),
-                    latest_counts,
-                    causes,
+                let funnel = funnels.entry(*surface).or_insert_with(|| SurfaceFunnel {
+                    surface: (*surface).to_owned(),
+                    counts: vec![0; STEPS],
+                    latest_counts: counts.map(|count| if age == 0 { count * 2 / 3 } else { 0 }).into(),
+                    causes: (0..STEPS).map(|step| format!("cause {step} on {surface}")).collect(),
                     campaigns_rest: false,
                 });
+                for (sum, count) in funnel.counts.iter_mut().zip(&counts) {
+                    *sum += count;
+                }
             }
         }
+        let funnels = funnels.into_values().collect();
         let plays = self.window.last().map_or(0.0, |(_, plays)| *plays);
         let due =
             Some(DuePlays { campaigns: (plays > 0.0).into(), planned: plays, usual: plays, starved: self.starved });
