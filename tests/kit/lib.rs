@@ -3,6 +3,7 @@
 
 pub mod campaign;
 pub mod cluster;
+pub mod findings;
 pub mod inject;
 mod machine;
 pub mod ports;

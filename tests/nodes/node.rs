@@ -3,7 +3,6 @@
 mod clocks;
 mod findings;
 mod fixture;
-mod funnel;
 mod market_weeks;
 mod tasks;
 

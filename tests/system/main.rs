@@ -9,9 +9,11 @@ mod clients;
 #[path = "../common/mod.rs"]
 mod common;
 mod dangers;
+mod demo;
 mod durability;
 mod failover;
 mod feed;
+mod funnel;
 mod ingest;
 mod java;
 mod joining;

@@ -1,5 +1,5 @@
-//! The demo, on stores in memory: short days with crashes. These tests run on real time, because the demo measures the
-//! machine and connects over TCP.
+//! The demo on one node, with its stores in memory. These tests run on real time, because the demo measures the machine
+//! and connects over TCP. `tests/system` has a day on three nodes.
 
 use std::sync::Arc;
 
@@ -39,18 +39,6 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
     assert_eq!(verdict.to_string().contains("This build is unoptimised"), cfg!(debug_assertions), "{verdict}");
     assert_eq!(outcome.html.contains("latency, unoptimised build"), cfg!(debug_assertions));
     assert!(outcome.html.find("<svg") < outcome.html.find("<table") && !outcome.html.contains("_STATUS_"));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_day_in_which_a_leader_dies_keeps_every_promise() {
-    let dir = tempfile::tempdir().unwrap();
-    let options = Options { seconds: 10, requests_per_s: Some(100), nodes: 3, seed: 1 };
-    let outcome = demo::run(options, &env, dir.path(), Arc::new(Progress::default())).await.unwrap();
-    let verdict = &outcome.verdict;
-    assert!(verdict.ok, "{verdict}");
-    assert!(verdict.billed > 0 && verdict.billed_after_crash > 0 && verdict.shards_left > 0, "{verdict}");
-    // The restarted node gets no request before its catalog has caught up.
-    assert_eq!(verdict.incomplete_by_reason.get("MISSING_REASON_CATALOG"), None, "{verdict}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -3,17 +3,14 @@
 use std::sync::Arc;
 
 use andante_api::v1::{self, ClusterHealth};
-use andante_base::{
-    access::{AccessToken, OPERATOR_TOKEN_FILE},
-    finding::{WARNINGS, is_warning},
-};
+use andante_base::access::{AccessToken, OPERATOR_TOKEN_FILE};
 use andante_campaign::{
     day::{DAY_MS, HOUR_MS},
     proto,
 };
 use andante_client::{Client, ClientConfig};
-use andante_server::node::Node;
 use andante_testkit::{
+    findings::{ROUND, until_warns, warnings},
     served::{Served, Setup, TIMEOUT, score_request, spec},
     trio::streamed,
 };
@@ -21,31 +18,6 @@ use andante_virtual_time::{caller_env, wait_a_moment};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::fixture::{self, Fixture, MovedClock};
-
-/// In this time, a node has been through all its chores.
-const ROUND: Duration = Duration::from_secs(15);
-
-pub(super) async fn warnings(node: &Node) -> Vec<v1::Remark> {
-    node.cluster_status(Instant::now() + TIMEOUT).await.notes.into_iter().filter(is_warning).collect()
-}
-
-/// Waits until the status and the gauge have exactly these kinds of warnings. Returns their texts.
-pub(super) async fn until_warns(node: &Node, kinds: &[&str]) -> String {
-    for _ in 0..20 {
-        let said = warnings(node).await;
-        let metrics = node.metrics().encode();
-        let agrees = |kind: &str| {
-            let count = said.iter().filter(|warning| warning.kind == kind).count();
-            let line = format!("andante_status_findings{{kind=\"{kind}\"}} {count}\n");
-            (count > 0) == kinds.contains(&kind) && metrics.contains(&line)
-        };
-        if WARNINGS.iter().all(|kind| agrees(kind.name())) {
-            return said.into_iter().map(|warning| warning.text).collect();
-        }
-        sleep(ROUND).await;
-    }
-    panic!("waited for {kinds:?}, but the status has {:?}", warnings(node).await);
-}
 
 #[tokio::test(start_paused = true)]
 async fn a_token_in_use_is_named_before_it_expires_and_its_caller_afterwards() {

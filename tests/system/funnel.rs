@@ -2,10 +2,11 @@
 
 use andante_api::v1;
 use andante_campaign::day::DAY_MS;
-use andante_testkit::served::{Served, TIMEOUT, spec};
+use andante_testkit::{
+    findings::{until_warns, warnings},
+    served::{Served, TIMEOUT, spec},
+};
 use tokio::time::{Duration, Instant, sleep};
-
-use super::findings::{until_warns, warnings};
 
 /// Requests come less often than on a real service, so that the virtual minutes pass quickly.
 const BETWEEN_REQUESTS: Duration = Duration::from_secs(2);

@@ -1,0 +1,34 @@
+//! The warnings in a node's status, and the gauge that counts them for the alerts.
+
+use andante_api::v1;
+use andante_base::finding::{WARNINGS, is_warning};
+use andante_server::node::Node;
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::served::TIMEOUT;
+
+/// In this time, a node has been through all its chores.
+pub const ROUND: Duration = Duration::from_secs(15);
+
+/// The warnings in the cluster's status.
+pub async fn warnings(node: &Node) -> Vec<v1::Remark> {
+    node.cluster_status(Instant::now() + TIMEOUT).await.notes.into_iter().filter(is_warning).collect()
+}
+
+/// Waits until the status and the gauge have exactly these kinds of warnings. Returns their texts.
+pub async fn until_warns(node: &Node, kinds: &[&str]) -> String {
+    for _ in 0..20 {
+        let said = warnings(node).await;
+        let metrics = node.metrics().encode();
+        let agrees = |kind: &str| {
+            let count = said.iter().filter(|warning| warning.kind == kind).count();
+            let line = format!("andante_status_findings{{kind=\"{kind}\"}} {count}\n");
+            (count > 0) == kinds.contains(&kind) && metrics.contains(&line)
+        };
+        if WARNINGS.iter().all(|kind| agrees(kind.name())) {
+            return said.into_iter().map(|warning| warning.text).collect();
+        }
+        sleep(ROUND).await;
+    }
+    panic!("waited for {kinds:?}, but the status has {:?}", warnings(node).await);
+}
