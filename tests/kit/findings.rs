@@ -1,4 +1,4 @@
-//! The warnings in a node's status, and the gauge that counts them for the alerts.
+//! Reads the warnings in the cluster's status, and compares them with the metric `andante_status_findings`.
 
 use andante_api::v1;
 use andante_base::finding::{WARNINGS, is_warning};
@@ -7,7 +7,7 @@ use tokio::time::{Duration, Instant, sleep};
 
 use crate::served::TIMEOUT;
 
-/// In this time, a node has been through all its chores.
+/// A node runs each of its periodic checks at least once in this time.
 pub const ROUND: Duration = Duration::from_secs(15);
 
 /// The warnings in the cluster's status.
@@ -15,7 +15,7 @@ pub async fn warnings(node: &Node) -> Vec<v1::Remark> {
     node.cluster_status(Instant::now() + TIMEOUT).await.notes.into_iter().filter(is_warning).collect()
 }
 
-/// Waits until the status and the gauge have exactly these kinds of warnings. Returns their texts.
+/// Waits until the status and the metric have exactly these kinds of warnings. Returns their texts.
 pub async fn until_warns(node: &Node, kinds: &[&str]) -> String {
     for _ in 0..20 {
         let said = warnings(node).await;

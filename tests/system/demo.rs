@@ -1,4 +1,4 @@
-//! The demo on three nodes, with their stores in memory.
+//! Runs the demo on three nodes that keep their data in memory.
 
 use std::sync::Arc;
 

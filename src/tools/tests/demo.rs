@@ -1,5 +1,5 @@
-//! The demo on one node, with its stores in memory. These tests run on real time, because the demo measures the machine
-//! and connects over TCP. `tests/system` has a day on three nodes.
+//! Runs the demo on one node that keeps its data in memory. These tests use the real clock, because the demo measures
+//! the machine and connects over TCP. `tests/system/demo.rs` runs it on three nodes.
 
 use std::sync::Arc;
 

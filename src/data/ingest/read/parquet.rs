@@ -218,7 +218,8 @@ impl Chunk {
     }
 }
 
-/// A date as a text file has it. Its number of days since 1970 would be taken for milliseconds.
+/// Converts days since 1970 into text such as `2027-01-04`, so that no caller mistakes the number for milliseconds.
+/// A date outside the calendar's range counts as a missing value.
 fn date(days: i32) -> Stored {
     match Timestamp::from_millisecond(i64::from(days) * DAY_MS.cast_signed()) {
         Ok(start) => Stored::Bytes(start.strftime("%F").to_string().as_str().into()),
