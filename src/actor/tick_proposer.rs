@@ -249,6 +249,7 @@ impl TickProposer {
             allows_many_holders: level >= feature::MANY_HOLDERS,
             ends_late_reserves: level >= feature::NO_LATE_RESERVE,
             ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
+            life_max_ms: if level >= feature::LIMITED_LIVES { self.settings.allowance_life_max_ms } else { 0 },
         };
         let host = self.host.clone();
         let shard = self.shard.id;

@@ -95,7 +95,8 @@
 //!   One operation can empty several nodes. Outside the log, requests for tokens share a call ([`SHARED_TAKES`]), and a
 //!   node that leaves hands over its counts for forecasts ([`HANDED_COUNTS`]).
 //! - **8** This level is not released yet. A request can carry its listener's history, and the book then records no play for
-//!   the frequency cap ([`LISTENER_HISTORY`]). An owner can opt in a million tracks ([`LARGE_OPT_INS`]).
+//!   the frequency cap ([`LISTENER_HISTORY`]). An owner can opt in a million tracks ([`LARGE_OPT_INS`]). The book
+//!   limits each allowance to the leader's `allowance_life_max_ms` ([`LIMITED_LIVES`]).
 //!
 //!   A node reports that it is stopping, or that its memory for frequency caps is full. The exchange carries the clock and the
 //!   heartbeats of watches, and a watch carries its shard's stamps. None of this needs a check, because older programs ignore it.
@@ -129,6 +130,8 @@ pub const LISTENER_HISTORY: u32 = 8;
 /// An owner may opt in more than [`FORMER_OPT_IN_TRACKS_MAX`] tracks. Older programs would refuse to change its terms or
 /// to add to its selection.
 pub const LARGE_OPT_INS: u32 = 8;
+/// From this level on a tick tells the book how long its allowances may live at most.
+pub const LIMITED_LIVES: u32 = 8;
 /// The tracks that an owner may opt in before [`LARGE_OPT_INS`].
 pub const FORMER_OPT_IN_TRACKS_MAX: u64 = 100_000;
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use andante_base::settings::{ClusterSettings, VersionedSettings};
 use andante_campaign::{
     controller::schedule::Moment,
-    proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, Settle, Shrink, Spec, command},
+    proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, SetShardTime, Settle, Shrink, Spec, command},
     score::Intent,
     token::campaign_key,
 };
@@ -63,6 +63,10 @@ impl Stage {
     }
 
     async fn start_with(cluster_settings: SettingsInForce) -> Self {
+        Self::start_at(feature::HOLDERS, Settings::default(), cluster_settings).await
+    }
+
+    async fn start_at(feature_level: u32, settings: Settings, cluster_settings: SettingsInForce) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let clock: Arc<dyn Clock> = Arc::new(VirtualClock::default());
         let stores = Arc::new(MemoryStores::default());
@@ -76,7 +80,7 @@ impl Stage {
         let shard = Shard::new(SHARD, 100, Arc::new(NoCatalog));
         let machine = shard.clone();
         let factory = Arc::new(move |_| Box::new(BookMachine::new(machine.clone(), None)) as Box<dyn Machine>);
-        let config = HostConfig { shards: Some(1), feature_level: feature::HOLDERS, ..HostConfig::new(dir.path()) };
+        let config = HostConfig { shards: Some(1), feature_level, ..HostConfig::new(dir.path()) };
         let host = Arc::new(Host::start(env, config, factory, Routes::default()).await.expect("starts"));
         let leads = |now: &Leadership| matches!(now, Leadership::Leader { .. });
         host.leadership(SHARD).wait_for(leads).await.expect("leads");
@@ -89,7 +93,7 @@ impl Stage {
             host: host.clone(),
             leadership: news,
             clock: clock.clone(),
-            settings: Arc::new(Settings { max_restarts: 1, ..Settings::default() }),
+            settings: Arc::new(Settings { max_restarts: 1, ..settings }),
             cluster_settings,
             metrics: metrics.clone(),
         };
@@ -295,6 +299,32 @@ async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed
     stage.until("it closes", || stage.metrics.allowances_closed.get() == 1).await;
     let lag_ms = stage.clock.now_ms() - stage.shard.book().shard_time_ms();
     assert!(lag_ms >= crate::shard::patience::WAIT_MAX_MS, "a waiting report must not become late: {lag_ms} ms");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_that_races_with_a_correction_of_shard_time_lives_no_longer_than_the_setting() {
+    const LIFE_MAX_MS: u64 = 5_000;
+    const AHEAD_MS: u64 = 20_000;
+    // The older level shows that the race happens.
+    for (level, is_limited) in [(feature::LIMITED_LIVES - 1, false), (feature::LIMITED_LIVES, true)] {
+        let settings = Settings { allowance_life_max_ms: LIFE_MAX_MS, ..Settings::default() };
+        let stage = Stage::start_at(level, settings, SettingsInForce::fixed(ClusterSettings::default())).await;
+        let key = stage.campaign("a1", true).await;
+        let now_ms = stage.clock.now_ms();
+        stage.apply(command::Kind::SetShardTime(SetShardTime { now_ms: now_ms + AHEAD_MS })).await;
+        let sync_time = Duration::from_millis(150);
+        stage.stores.set_sync_time(sync_time, sync_time, Arc::new(SeededRng));
+
+        // The new leader dates its grant while the correction waits for the disk.
+        tokio::join!(biased; stage.apply(command::Kind::SetShardTime(SetShardTime { now_ms })), stage.lead(1));
+        let life_ms = || {
+            let book = stage.shard.book();
+            let allowance = book.campaign(key)?.open.get(&2)?;
+            Some(allowance.issue_until_ms - allowance.granted_ms)
+        };
+        stage.until("the grant is applied", || life_ms().is_some()).await;
+        assert_eq!(life_ms() <= Some(LIFE_MAX_MS), is_limited, "level {level}: {:?} ms", life_ms());
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -27,6 +27,16 @@ impl CampaignState {
     }
 }
 
+/// The last moment at which an allowance that this tick grants may issue tokens.
+fn latest_issue_ms(spec: &Spec, now_ms: u64, tick: &Tick) -> u64 {
+    let latest_ms = spec.end_ms.min(now_ms.saturating_add(ALLOWANCE_LIFE_MAX_MS));
+    if tick.life_max_ms == 0 {
+        return latest_ms;
+    }
+    let begins_ms = now_ms.max(spec.start_ms);
+    latest_ms.min(begins_ms.saturating_add(tick.life_max_ms))
+}
+
 impl Book {
     pub(super) fn tick(&mut self, tick: &Tick) -> Reply {
         if tick.follows_late_reports && self.silences.is_none() {
@@ -88,8 +98,7 @@ impl Book {
         if state.day_for(date) != date {
             return Err(GrantStatus::Invalid);
         }
-        let issue_until_ms =
-            grant.issue_until_ms.min(state.spec.end_ms).min(now_ms.saturating_add(ALLOWANCE_LIFE_MAX_MS));
+        let issue_until_ms = grant.issue_until_ms.min(latest_issue_ms(&state.spec, now_ms, tick));
         let issue_until_ms = capped_day.map_or(issue_until_ms, |day| issue_until_ms.min(day.ends_ms - 1));
         let holder = grant.holder.ok_or(GrantStatus::Invalid)?;
         // The last number is never used, so that there always is a next one.

@@ -745,7 +745,8 @@ pub struct Grant {
     /// The cell that may issue the tokens.
     #[prost(message, optional, tag = "5")]
     pub holder: ::core::option::Option<Holder>,
-    /// The last moment at which tokens may be issued. It is limited to the end of the flight and to one hour from now.
+    /// The last moment at which tokens may be issued. It is limited to the end of the flight, to one hour from now, and by
+    /// the tick's `life_max_ms`.
     #[prost(uint64, tag = "6")]
     pub issue_until_ms: u64,
     /// The day on which the allowance begins. If it is unset, that is the day of the grant in UTC. A campaign with a daily
@@ -825,6 +826,10 @@ pub struct Tick {
     /// `follows_late_reports`. Feature level 7.
     #[prost(bool, tag = "10")]
     pub ends_late_reserves: bool,
+    /// The longest life of a new allowance, counted from now or from the start of its flight. A grant asks for more if its
+    /// actor has dated it just before shard time was set back. With 0, only the limit of one hour applies. Feature level 8.
+    #[prost(uint64, tag = "11")]
+    pub life_max_ms: u64,
 }
 /// One outcome of one authenticated token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

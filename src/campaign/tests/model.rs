@@ -432,7 +432,10 @@ impl Model {
         if grant.number != campaign.next() {
             return (GrantStatus::WrongNumber, 0);
         }
-        let until = u128::from(grant.issue_until_ms).min(campaign.spec.end_ms.into()).min(time + HOUR);
+        let mut until = u128::from(grant.issue_until_ms).min(campaign.spec.end_ms.into()).min(time + HOUR);
+        if tick.life_max_ms > 0 {
+            until = until.min(time.max(campaign.spec.start_ms.into()) + u128::from(tick.life_max_ms));
+        }
         let Some(holder) = grant.holder else { return (GrantStatus::Invalid, 0) };
         if grant.n == 0 || until <= time {
             return (GrantStatus::Invalid, 0);

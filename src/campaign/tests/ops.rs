@@ -270,6 +270,7 @@ impl Maker {
                     checkpoints,
                     freezes_terms: newest,
                     ahead_ms,
+                    life_max_ms: if newest { 25_000 } else { 0 },
                     ..Tick::default()
                 })
             }

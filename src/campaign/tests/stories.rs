@@ -10,7 +10,7 @@
 //! update NAME [budget=N] [price=N] [hold=T] [end=T] [min-stream=T] [request=ID] [revision=N] [incarnation=N]
 //! pause|resume|end|delete|delete-once NAME [request=ID] [revision=N] [incarnation=N] [remember=1]
 //! recall NAME [incarnation=N]
-//! grant NAME[#INCARNATION]/NUMBER n=N holder=hN until=T
+//! grant NAME[#INCARNATION]/NUMBER n=N holder=hN until=T [life-max=T] [ahead=T]
 //! shrink NAME[#INCARNATION]/NUMBER issued=N holder=hN
 //! impression|stream|skip|save|not-used NAME[#INCARNATION]/NUMBER.SEQUENCE[-SEQUENCE] [length=T] [by=LISTENER]
 //! close [margin=T] [retry=T] [purge=T]
@@ -296,8 +296,14 @@ impl Stage {
             issue_until_ms: line.time("until", self.now_ms + 5_000),
             day: None,
         };
-        let freezes_terms = self.level >= 3;
-        command::Kind::Tick(Tick { now_ms: self.now_ms, grants: vec![grant], freezes_terms, ..Tick::default() })
+        command::Kind::Tick(Tick {
+            now_ms: self.now_ms,
+            grants: vec![grant],
+            freezes_terms: self.level >= 3,
+            ahead_ms: line.time("ahead", 0),
+            life_max_ms: line.time("life-max", 0),
+            ..Tick::default()
+        })
     }
 
     fn shrink(&self, line: &Line<'_>) -> command::Kind {

@@ -397,6 +397,7 @@ impl Draw {
         tick.follows_late_reports = self.level >= 6;
         tick.allows_many_holders = self.level >= 6;
         tick.ends_late_reserves = self.level >= 7;
+        tick.life_max_ms = self.since(8, 10 * 60_000);
         for _ in 0..2 {
             let name = self.pick(&NAMES);
             let n = self.pick(&[1, 2, 5, 9]);
