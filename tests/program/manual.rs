@@ -9,7 +9,7 @@ use andante_base::{
     config,
     feature::FEATURE_LEVEL,
     finding,
-    metrics::Metrics,
+    metrics::{Description, Metrics},
     settings::{ClusterSettings, Kind},
 };
 use andante_cli::exit_code;
@@ -51,6 +51,18 @@ fn cluster_settings() -> String {
     rows.fold("| setting | default | range | meaning |\n|---|---|---|---|\n".to_owned(), |table, row| table + &row)
 }
 
+fn node_metrics() -> String {
+    let mut table = "| metric | kind | meaning |\n|---|---|---|\n".to_owned();
+    for Description { name, kind, help, .. } in Metrics::new().descriptions() {
+        let meaning = match ClusterSettings::TABLE.iter().find(|setting| setting.meaning == *help) {
+            Some(setting) => format!("The cluster setting `{}`", setting.name),
+            None => (*help).to_owned(),
+        };
+        table += &format!("| `{name}` | {kind} | {meaning}. |\n");
+    }
+    table
+}
+
 fn ingest_metrics() -> String {
     let rows = andante_ingest::METRICS.map(|(name, meaning)| format!("| `{name}` | {meaning}. |\n"));
     format!("| metric | meaning |\n|---|---|\n{}", rows.concat())
@@ -61,7 +73,7 @@ fn tables_are_printed_from_the_code() {
     let tables = [
         ("src/docs/reference/configuration.md", "exit codes", exit_code::markdown()),
         ("src/docs/reference/configuration.md", "configuration", config::markdown()),
-        ("src/docs/reference/metrics.md", "metrics", Metrics::new().markdown()),
+        ("src/docs/reference/metrics.md", "metrics", node_metrics()),
         ("src/docs/reference/configuration.md", "cluster settings", cluster_settings()),
         ("src/docs/reference/metrics.md", "metrics of ingest", ingest_metrics()),
     ];

@@ -30,6 +30,11 @@ pub fn markdown() -> String {
             Some(Value::String(value)) => format!("`{value}`"),
             Some(value) => format!("`{value}`"),
         };
+        // The manual explains the cluster settings in a table of their own.
+        let is_of_cluster =
+            ClusterSettings::TABLE.iter().any(|setting| key.strip_prefix("settings.") == Some(setting.name));
+        let meaning =
+            if is_of_cluster { "The initial value of this [cluster setting](#cluster-settings)" } else { meaning };
         writeln!(text, "| `{key}` | {default} | {meaning}. |").expect("writing to a string failed");
         text
     })

@@ -14,7 +14,7 @@ mod symptoms;
 mod transport;
 mod work;
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -363,15 +363,6 @@ impl Metrics {
     /// All metrics, in the order of registration.
     pub fn descriptions(&self) -> &[Description] {
         &self.descriptions
-    }
-
-    /// The table for the documentation.
-    pub fn markdown(&self) -> String {
-        let mut out = String::from("| metric | kind | unit | meaning |\n|---|---|---|---|\n");
-        for Description { name, kind, unit, help } in &self.descriptions {
-            writeln!(out, "| `{name}` | {kind} | {unit} | {help}. |").expect("writing to a string failed");
-        }
-        out
     }
 
     /// Counts the answer to one outcome event.
