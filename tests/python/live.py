@@ -308,7 +308,4 @@ class Documents(unittest.TestCase):
     def test_the_programs_in_the_readme_run(self):
         programs = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(encoding="utf-8"), re.DOTALL)
         text = "\n".join(programs).replace('"127.0.0.1:7400"', f"{ADDRESSES!r}, **{ACCESS!r}")
-        # A busy machine may need more than the default deadlines.
-        text = re.sub(r"(\.promote\(.*)\)", r"\1, score_deadline_s=60, claim_deadline_s=60)", text)
-        text = re.sub(r"(\.(?:offers|slots|claim)\([^)]*)\)", r"\1, deadline_s=60)", text)
         self.assertRegex(run("-c", text), r"autumn-ep running \d")
