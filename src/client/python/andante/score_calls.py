@@ -75,6 +75,11 @@ class ScoreCalls:
         A failed or refused call raises nothing. The result is then the slate without promotion, and its `error` says
         why. While the cluster is down, calls return at once.
 
+        `choose` is the slate's length, or a function that builds the slate. That function gets a dict from track to
+        boosted relevance, ordered from best to worst, and returns the tracks to play. It runs several times for one
+        slate, so it must be deterministic. A track can be promoted only if it is less relevant than every track that
+        the function selects without promotion.
+
         Of more than 500 candidates, only the most relevant 500 can be promoted. A candidate with an invalid id or
         relevance is ranked but never promoted. At most the cluster's promoted share of the slate is promoted.
 
@@ -85,6 +90,7 @@ class ScoreCalls:
         With a `hold_out_share` above 0, `is_held_out` decides whether the listener is held out, and the claims of both
         groups count for `lift`. A held-out listener gets the slate without promotion, and the offers that it would have
         used are claimed as hold-outs. If you assign the groups yourself, pass `hold_out` and `measures_lift` instead.
+        Another `hold_out_salt` holds out other listeners.
 
         The other arguments mean the same as in `offers`, `claim` and `Ranking`.
 
