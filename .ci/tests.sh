@@ -22,9 +22,9 @@ cargo_checked() {
 
 second_step() { cargo_checked test --test system "$@"; }
 
-step_build_checked() { cargo_checked build --bin andante --bin andante-chaos; }
+step_build_checked() { cargo_checked build --bin andante; }
 
-# This also builds the simulator.
+# This also builds the simulator and its driver.
 step_build_system() { second_step --no-run; }
 
 # These tests of the second step only compute. They never wait for real time, so they may run at idle priority.
