@@ -148,6 +148,7 @@ impl Router {
     /// Stops settling. The results of outcomes in flight may stay unknown.
     pub fn stop(&self) {
         self.collecting.abort();
+        self.collector.stop();
         self.settler.stop();
         self.surfaces.stop();
     }

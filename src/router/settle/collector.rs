@@ -45,6 +45,8 @@ struct State {
     outcomes: usize,
     /// The outcomes that are on their way to a log.
     in_flight: usize,
+    /// Whether the sending task has ended, so that no outcome would ever leave.
+    is_stopped: bool,
 }
 
 /// The outcomes that leave together.
@@ -80,6 +82,9 @@ impl Collector {
     ) -> impl Future<Output = SettleResult> + use<> {
         let (job, result) = Job::new(outcomes, deadline);
         let mut state = self.state.lock();
+        if state.is_stopped {
+            return result;
+        }
         state.outcomes += job.size();
         let leader = leader.unwrap_or_default();
         let held = state.held.entry(leader).or_insert_with(|| {
@@ -112,6 +117,15 @@ impl Collector {
         }
     }
 
+    /// Answers the held outcomes, and all later ones, as unknown. Their callers can then retry at another node instead of
+    /// waiting for their deadlines.
+    pub(crate) fn stop(&self) {
+        let mut state = self.state.lock();
+        state.is_stopped = true;
+        state.held.clear();
+        state.outcomes = 0;
+    }
+
     /// Whether every outcome has its result.
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state.lock();
@@ -137,7 +151,7 @@ impl Collector {
 
     /// Takes the outcomes that are due by now, as batches with their shards and their urgency.
     fn depart(&self, now: Instant) -> Vec<(ShardId, Batch, Urgency)> {
-        let State { held, outcomes, in_flight } = &mut *self.state.lock();
+        let State { held, outcomes, in_flight, .. } = &mut *self.state.lock();
         let mut batches = Vec::new();
         for (_, Held { jobs, urgency, .. }) in held.extract_if(.., |_, held| held.departure <= now) {
             for (shard, jobs) in jobs {
@@ -169,10 +183,26 @@ mod tests {
 
     use super::*;
 
+    fn collector() -> Arc<Collector> {
+        let settings = SettingsInForce::new(VersionedSettings { settings: ClusterSettings::default(), revision: 1 });
+        Collector::new(Arc::new(NodeClock::new(Arc::new(SystemClock::default()), settings)))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopped_collector_lets_no_caller_wait_for_its_deadline() {
+        let collector = collector();
+        let began = Instant::now();
+        let hold = || collector.hold(ShardId(0), Some(1), vec![Outcome::default()], began + Duration::from_secs(30));
+        let before = hold();
+        collector.stop();
+        let after = hold();
+        assert!(matches!((before.await, after.await), (SettleResult::Unknown, SettleResult::Unknown)));
+        assert_eq!(Instant::now(), began);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn outcomes_leave_at_once_after_a_flush_or_when_there_are_enough_and_posts_are_bounded() {
-        let settings = SettingsInForce::new(VersionedSettings { settings: ClusterSettings::default(), revision: 1 });
-        let collector = Collector::new(Arc::new(NodeClock::new(Arc::new(SystemClock::default()), settings)));
+        let collector = collector();
         let latest = Instant::now() + Duration::from_millis(patience::WAIT_MAX_MS);
         let post = |count| {
             (0..count).for_each(|at| collector.post(ShardId(at as u32 % 2), Some(at as NodeId % 2), Outcome::default()))
