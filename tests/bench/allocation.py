@@ -134,7 +134,7 @@ class Service:
         for track, placement in slate.placements.items():
             is_streamed = requests.is_streamed(row, columns[track])
             report = last_report(placement, 180_000 if is_streamed else 5_000, skipped=not is_streamed)
-            await self._outcomes.send(report if track in slate.tracks[:heard] else not_used(placement))
+            await self._outcomes.send(report if track in slate.tracks[:heard] else not_used(placement), None)
         return slate
 
     async def held_back(self, slates: list[Slate]) -> set[int]:

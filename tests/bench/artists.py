@@ -54,7 +54,7 @@ async def fly(client: AsyncClient, requests: Requests, booked: int, has_rule: bo
             slate = await client.build_slate(best, SLATE_LENGTH, deadline_s=5, **who)
         slates.append(slate)
         for placement in slate.placements.values():
-            await outcomes.send(last_report(placement, 187_000))
+            await outcomes.send(last_report(placement, 187_000), None)
 
     async with AsyncOutcomeBatcher(client, BATCHES) as outcomes:
         await each(REQUESTS, play, PER_S)

@@ -70,7 +70,7 @@ async def fly(client: AsyncClient, requests: Requests, surface: str) -> Flight:
         assert not slate.error, slate.error
         streamed = {track for track in {*plain, *slate.tracks} if requests.is_streamed(row, ids.index(track))}
         for track, placement in slate.placements.items():
-            await outcomes.send(last_report(placement, STREAMED_MS if track in streamed else SKIPPED_MS))
+            await outcomes.send(last_report(placement, STREAMED_MS if track in streamed else SKIPPED_MS), None)
         if row >= WARM_UP:
             booked = {track for track in streamed if artist(track) in ARTISTS}
             flight.billed += len(streamed.intersection(slate.placements))

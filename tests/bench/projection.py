@@ -42,7 +42,7 @@ class Late:
     async def send(self, event: Any) -> None:
         async def later() -> None:
             await asyncio.sleep(self._delay_s)
-            await (await self._outcomes.send(event))
+            await (await self._outcomes.send(event, None))
 
         self.tasks.append(asyncio.create_task(later()))
 

@@ -112,7 +112,7 @@ def fly(program: Path, sheet: Path, flight: Flight) -> int:
                     stream_ms = 187_000 if chance.random() < STREAM_CHANCE else 4_000
                     is_reached = chance.random() < flight.stay_chance ** slate.tracks.index(track)
                     event = last_report(placement, stream_ms) if is_reached else not_used(placement)
-                    receipts.append(outcomes.send(event))
+                    receipts.append(outcomes.send(event, None))
         print(f"the flight of {FLIGHT_S} s had its last request after {time.monotonic() - began:.0f} s")
     return sum(status_name(receipt.result()) == "BILLED" for receipt in receipts)
 

@@ -169,7 +169,7 @@ class Ranker:
         self.counts.update(slates=1, failed=bool(slate.error), placements=len(slate.placements))
         for placement in slate.placements.values():
             await self.batchers[node].send(
-                last_report(placement, STREAMED_MS if self.chance.random() < 0.8 else SKIPPED_MS)
+                last_report(placement, STREAMED_MS if self.chance.random() < 0.8 else SKIPPED_MS), None
             )
 
     async def keep_playing(self, rate: int, seconds: int) -> None:

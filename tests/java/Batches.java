@@ -1,6 +1,7 @@
 import andante.client.BatcherConfig;
 import andante.client.Client;
 import andante.client.Events;
+import andante.client.Outages;
 import andante.client.OutcomeBatcher;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
@@ -51,6 +52,9 @@ final class Batches {
         onlyTheFirstInvalidEventIsLogged();
         onlyTheFirstReplyWithInvalidCandidatesIsLogged();
         valuesOutOfRangeAreNamed();
+        try (Prepared node = new Prepared()) {
+            Outages.run(node.client);
+        }
         System.out.println("passed");
     }
 
@@ -147,7 +151,7 @@ final class Batches {
         try (Prepared node = holding.node(); OutcomeBatcher batcher = batcher(node.client, 500, Duration.ZERO, 2)) {
             holding.hold(batcher);
             batcher.send(event(1));
-            batcher.send(event(2));
+            batcher.trySend(event(2), DEADLINE).orElseThrow();
             Retries.check(holding.flushed.isDone(), true);
         }
     }
@@ -158,10 +162,12 @@ final class Batches {
         try (Prepared node = new Prepared(late, ECHO); OutcomeBatcher batcher = batcher(node.client, 500, NEVER, 2)) {
             batcher.send(event(0));
             batcher.send(event(1));
+            String full = failure(() -> batcher.send(event(2)));
+            Retries.check(full, "2 events are pending, which is the limit pendingEvents");
             Retries.check(batcher.trySend(event(2), Duration.ZERO).isPresent(), false);
             Retries.check(batcher.pendingEvents(), 2);
             mayAnswer.complete(null);
-            batcher.send(event(3));
+            batcher.trySend(event(3), DEADLINE).orElseThrow();
             batcher.flush();
             Retries.check(List.of(sent(node), batcher.pendingEvents()), List.of(List.of("2", "1"), 0));
         }
@@ -169,12 +175,12 @@ final class Batches {
 
     private static void everyEventOfManySendersIsReportedOnce() throws Exception {
         try (Prepared node = new Prepared(Collections.nCopies(400, ECHO).toArray())) {
-            BatcherConfig small = new BatcherConfig(7, Duration.ZERO, 4, 20, DEADLINE);
+            BatcherConfig small = new BatcherConfig(7, Duration.ZERO, 4, 20);
             OutcomeBatcher batcher = new OutcomeBatcher(node.client, small);
             List<Long> numbers = LongStream.range(0, 200).boxed().toList();
             List<CompletableFuture<OutcomeResult>> receipts = numbers.parallelStream().map(number -> {
                 try {
-                    return batcher.send(event(number));
+                    return batcher.trySend(event(number), DEADLINE).orElseThrow();
                 } catch (InterruptedException e) {
                     throw new AssertionError(e);
                 }
@@ -186,18 +192,20 @@ final class Batches {
     }
 
     private static void eventsThatWereNotCountedAreLogged() throws Exception {
-        try (Prepared node = new Prepared(Status.PERMISSION_DENIED, ECHO)) {
+        try (Prepared node = new Prepared(Status.INVALID_ARGUMENT, Status.UNAUTHENTICATED, ECHO)) {
             try (OutcomeBatcher batcher = batcher(node.client, 1, NEVER, 100)) {
-                Retries.check(failure(() -> result(batcher.send(event(1)))).endsWith("PERMISSION_DENIED"), true);
+                Retries.check(failure(() -> result(batcher.send(event(1)))).endsWith("INVALID_ARGUMENT"), true);
                 Retries.check(result(batcher.send(event(2))).getBilledMicros(), 2L);
-                Retries.check(LOGGED, List.of("1 outcomes could not be reported: PERMISSION_DENIED"));
+                Retries.check(LOGGED.get(0), "1 outcomes could not be reported: INVALID_ARGUMENT");
+                Retries.check(LOGGED.get(1), "1 outcomes are pending and will be retried: UNAUTHENTICATED");
             }
             node.isDown = true;
-            BatcherConfig brief = new BatcherConfig(1, NEVER, 1, 100, Duration.ofMillis(50));
-            try (OutcomeBatcher batcher = new OutcomeBatcher(node.client, brief)) {
-                Retries.check(result(batcher.send(event(3))).getStatus(), OutcomeStatus.OUTCOME_STATUS_UNKNOWN);
-                Retries.check(LOGGED.get(1).startsWith("1 outcomes got no final status"), true);
-            }
+            OutcomeBatcher batcher = batcher(node.client, 1, NEVER, 100);
+            CompletableFuture<OutcomeResult> receipt = batcher.send(event(3));
+            batcher.send(event(4));
+            Retries.check(batcher.close(Duration.ofMillis(50)), List.of(event(3), event(4)));
+            Retries.check(result(receipt).getStatus(), OutcomeStatus.OUTCOME_STATUS_UNKNOWN);
+            Retries.check(LOGGED.get(2), "2 outcomes were not confirmed before the batcher was closed");
         }
     }
 
@@ -223,7 +231,7 @@ final class Batches {
 
     private static void valuesOutOfRangeAreNamed() throws Exception {
         Retries.check(
-            failure(() -> new BatcherConfig(1_001, NEVER, 1, 1, DEADLINE)),
+            failure(() -> new BatcherConfig(1_001, NEVER, 1, 1)),
             "batchEvents must be from 1 to 1000, but is 1001");
         try (Prepared node = new Prepared(); OutcomeBatcher batcher = new OutcomeBatcher(node.client)) {
             OutcomeEvent overlong = Events.saved(ByteString.copyFrom(new byte[65]));
@@ -265,7 +273,7 @@ final class Batches {
 
     /** Returns a batcher with one call at a time. */
     private static OutcomeBatcher batcher(Client client, int batchEvents, Duration maxAge, int pendingEvents) {
-        return new OutcomeBatcher(client, new BatcherConfig(batchEvents, maxAge, 1, pendingEvents, DEADLINE));
+        return new OutcomeBatcher(client, new BatcherConfig(batchEvents, maxAge, 1, pendingEvents));
     }
 
     private static OutcomeEvent event(long number) {

@@ -6,7 +6,7 @@ import uuid
 from andante import AsyncClient, AsyncOutcomeBatcher, BatcherConfig, Client, OutcomeBatcher, last_report
 
 # No event leaves the batcher before its process ends.
-CONFIG = BatcherConfig(max_age_s=3_600, deadline_s=3_600)
+CONFIG = BatcherConfig(max_age_s=3_600)
 
 
 def build_slate(client):

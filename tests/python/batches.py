@@ -2,12 +2,14 @@
 
 import queue
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import grpc
-from mocks import DEADLINE_S, LOST, Asyncio, Blocking, Prepared, results
+from mocks import DEADLINE_S, LOST, Asyncio, Blocking, Prepared, results, until_cancelled
 
-from andante import AccessDeniedError, BatcherConfig, BatcherFullError, last_report, status_name
+from andante import BatcherConfig, BatcherFullError, InvalidRequestError, last_report, status_name
 from andante.v1.outcome_pb2 import ReportRequest, ReportResponse
 
 # With this age, only a full batch or a flush is sent during a test.
@@ -75,10 +77,10 @@ class Batches(Blocking):
         for number in range(2):
             batcher.send(event(number))
         with self.assertRaisesRegex(BatcherFullError, "2 events are pending"):
-            batcher.send(event(2), timeout_s=0.01)
+            batcher.send(event(2))
         self.assertEqual(batcher.pending_events, 2)
         may_answer.set()
-        receipt = batcher.send(event(3))
+        receipt = batcher.send(event(3), timeout_s=None)
         batcher.flush()
         self.assertEqual(receipt.result(0).billed_micros, 3)
 
@@ -86,7 +88,7 @@ class Batches(Blocking):
         client, requests = self.serve(echo)
         batcher = self.batcher(client, BatcherConfig(batch_events=7, pending_events=20))
         with ThreadPoolExecutor(4) as senders:
-            receipts = list(senders.map(lambda number: batcher.send(event(number)), range(200)))
+            receipts = list(senders.map(lambda number: batcher.send(event(number), timeout_s=None), range(200)))
         batcher.close()
         self.assertEqual([receipt.result(0).billed_micros for receipt in receipts], list(range(200)))
         self.assertEqual(sorted(sent.stream_ms for request in requests for sent in request.events), list(range(200)))
@@ -103,12 +105,12 @@ class Batches(Blocking):
         self.assertEqual([sent.stream_ms for sent in requests[0].events], [1, 2])
         self.assertEqual(receipt.result(0).billed_micros, 2)
 
-    def test_a_refused_batch_is_logged_and_raised_and_the_next_one_is_sent(self):
-        client, _ = self.serve(grpc.StatusCode.PERMISSION_DENIED, echo)
+    def test_an_invalid_batch_is_logged_and_raised_and_the_next_one_is_sent(self):
+        client, _ = self.serve(grpc.StatusCode.INVALID_ARGUMENT, echo)
         batcher = self.batcher(client, BatcherConfig(batches_in_flight=1))
-        with self.assertLogs("andante") as logs, self.assertRaises(AccessDeniedError):
+        with self.assertLogs("andante") as logs, self.assertRaises(InvalidRequestError):
             batcher.send(event(1)).result(DEADLINE_S)
-        self.assertIn("1 outcomes could not be reported: PERMISSION_DENIED", logs.output[0])
+        self.assertIn("1 outcomes could not be reported: INVALID_ARGUMENT", logs.output[0])
         self.assertEqual(batcher.send(event(2)).result(DEADLINE_S).billed_micros, 2)
 
     def test_only_the_first_invalid_event_is_logged(self):
@@ -124,18 +126,69 @@ class Batches(Blocking):
         client.close()
         self.assertEqual(receipt.result(DEADLINE_S).billed_micros, 7)
 
-    def test_an_event_without_a_final_status_is_logged_at_its_deadline(self):
-        batcher = self.batcher(self.serve(results("UNKNOWN"))[0], BatcherConfig(deadline_s=0.05))
-        with self.assertLogs("andante") as logs:
-            result = batcher.send(event(1)).result(DEADLINE_S)
-        self.assertIn(status_name(result), ("UNKNOWN", "UNAVAILABLE"))
-        self.assertIn("1 outcomes got no final status", logs.output[0])
-
     def test_values_out_of_range_are_named(self):
         with self.assertRaisesRegex(ValueError, "batch_events must be from 1 to 1000, but is 1001"):
             BatcherConfig(batch_events=1_001)
         with self.assertRaisesRegex(ValueError, "token must have at most 64 bytes, but has 65"):
             self.batcher(self.serve(echo)[0]).send(last_report(bytes(65), 1))
+
+
+class Outages(Blocking):
+    """The clock of the client's deadlines jumps ahead by ten seconds in each call that `fail_slowly` answers."""
+
+    def setUp(self):
+        self.skipped_s = 0
+        clock = SimpleNamespace(monotonic=lambda: time.monotonic() + self.skipped_s)
+        self.set_constant("andante.retry.time", clock)
+        self.set_constant("andante.batcher.time", clock)
+        self.set_constant("andante.batcher.RETRY_PAUSE_S", 0)
+
+    def fail_slowly(self, context):
+        self.skipped_s += 10
+        context.abort(LOST, "no leader")
+
+    def test_every_play_is_billed_once_after_an_outage(self):
+        for outage_s in 70, 1_800:
+            billed, until_s = [], self.skipped_s + outage_s
+
+            def report(request, context, billed=billed, until_s=until_s):
+                if self.skipped_s < until_s:
+                    self.fail_slowly(context)
+                billed.extend(sent.stream_ms for sent in request.events)
+                return echo(request, context)
+
+            batcher = self.batcher(self.serve(report)[0], BatcherConfig(batches_in_flight=1))
+            with self.subTest(outage_s=outage_s), self.assertLogs("andante") as logs:
+                receipts = [batcher.send(event(number)) for number in range(20)]
+                answers = [receipt.result(DEADLINE_S) for receipt in receipts]
+                self.assertEqual([answer.billed_micros for answer in answers], list(range(20)))
+                self.assertEqual((sorted(billed), answers[0].retried), (list(range(20)), True))
+                self.assertIn("will be retried: no leader", logs.output[0])
+                self.assertLessEqual(len(logs.output), 1 + outage_s // 60)
+
+    def test_events_wait_until_the_access_token_is_accepted_again(self):
+        client, _ = self.serve(grpc.StatusCode.UNAUTHENTICATED, grpc.StatusCode.PERMISSION_DENIED, echo)
+        with self.assertLogs("andante") as logs:
+            self.assertEqual(self.batcher(client).send(event(7)).result(DEADLINE_S).billed_micros, 7)
+        self.assertIn("1 outcomes are pending and will be retried: UNAUTHENTICATED", logs.output[0])
+
+    def test_an_event_that_stays_open_does_not_hold_up_later_ones(self):
+        def report(request, context):
+            return self.fail_slowly(context) if request.events[0].stream_ms == 1 else echo(request, context)
+
+        batcher = self.batcher(self.serve(report)[0], BatcherConfig(batch_events=1, batches_in_flight=1))
+        with self.assertLogs("andante"):
+            batcher.send(event(1))
+            self.assertEqual(batcher.send(event(2)).result(DEADLINE_S).billed_micros, 2)
+            self.assertEqual(batcher.close(timeout_s=0), [event(1)])
+
+    def test_close_returns_and_logs_the_events_without_a_final_status(self):
+        batcher = self.batcher(self.serve(until_cancelled)[0], BatcherConfig(batch_events=1, batches_in_flight=1))
+        receipts = [batcher.send(event(number)) for number in range(2)]
+        with self.assertLogs("andante") as logs:
+            self.assertEqual(batcher.close(timeout_s=0.05), [event(0), event(1)])
+        self.assertIn("2 outcomes were not confirmed before the batcher was closed", logs.output[0])
+        self.assertEqual([status_name(receipt.result(0)) for receipt in receipts], ["UNKNOWN"] * 2)
 
 
 class Patience(Blocking):
@@ -207,6 +260,10 @@ class Patience(Blocking):
 
 
 class AsyncBatches(Asyncio, Batches):
+    pass
+
+
+class AsyncOutages(Asyncio, Outages):
     pass
 
 

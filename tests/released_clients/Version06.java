@@ -28,7 +28,7 @@ final class Version06 {
         }
         BatcherConfig config = BatcherConfig.DEFAULT;
         check(List.of(config.batchEvents(), config.batchesInFlight(), config.pendingEvents()), List.of(500, 4, 10_000));
-        check(List.of(config.maxAge(), config.deadline()), List.of(Duration.ofMillis(10), MINUTE));
+        check(config.maxAge(), Duration.ofMillis(10));
         System.out.println("passed");
     }
 
@@ -54,7 +54,7 @@ final class Version06 {
     }
 
     private static void repeatAndClose(Client client, OutcomeEvent played) throws InterruptedException {
-        OutcomeBatcher outcomes = new OutcomeBatcher(client, new BatcherConfig(10, Duration.ZERO, 1, 100, MINUTE));
+        OutcomeBatcher outcomes = new OutcomeBatcher(client, new BatcherConfig(10, Duration.ZERO, 1, 100));
         Optional<CompletableFuture<OutcomeResult>> receipt = outcomes.trySend(played, MINUTE);
         outcomes.close();
         check(receipt.orElseThrow().join().getStatus().name(), "OUTCOME_STATUS_DUPLICATE");

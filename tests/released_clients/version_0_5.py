@@ -50,7 +50,7 @@ def promote(client):
 
 
 def bill_and_reverse(client, placement):
-    with andante.OutcomeBatcher(client, andante.BatcherConfig(10, 0.01, 1, 100, 60.0)) as outcomes:
+    with andante.OutcomeBatcher(client, andante.BatcherConfig(10, 0.01, 1, 100)) as outcomes:
         outcomes.send(andante.impression(placement), timeout_s=60)
         receipt = outcomes.send(andante.last_report(placement, timedelta(minutes=1), new_listener=True))
         outcomes.flush()

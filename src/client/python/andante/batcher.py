@@ -10,19 +10,20 @@ import multiprocessing.util
 import os
 import threading
 import time
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future, InvalidStateError, wait
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, NamedTuple
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from andante.client import AsyncClient, Client
+from andante.errors import AndanteError, InvalidRequestError
 from andante.headers import IS_SHARED_TASK
 from andante.itemized import end_waits
 from andante.nodes import Nodes
 from andante.outcomes import EVENTS_MAX, INVALID_STATUSES, OPEN_STATUSES, can_be_patient, status_name
-from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult
+from andante.v1.outcome_pb2 import OUTCOME_STATUS_UNKNOWN, OutcomeEvent, OutcomeResult
 from andante.waiting import LoopMonitor, Monitor, ThreadMonitor, finish
 
 if TYPE_CHECKING:
@@ -31,8 +32,14 @@ if TYPE_CHECKING:
 LOG = logging.getLogger("andante")
 # No token is longer. The limit bounds the memory of an event, and keeps one event from making its batch too large.
 TOKEN_BYTES_MAX = 64
-# A batch gets this much time even if its events have used up their deadline while they waited.
-SHORTEST_REPORT_S = 1.0
+# The deadline of one report. Events that it leaves open go to the end of the queue, so that a shard without a leader
+# does not hold up the events of the other shards.
+REPORT_S = 10.0
+# The pause after such a report. A refusal comes at once, and must not be repeated at full speed.
+RETRY_PAUSE_S = 1.0
+LOG_RETRIES_EVERY_S = 60.0
+# How long `close` waits by default. Kubernetes kills a process 30 seconds after it has asked it to stop.
+CLOSE_WITHIN_S = 25.0
 # How long a program that ends with an open batcher waits for its pending events.
 EXIT_WITHIN_S = 10.0
 LEFT_AT_EXIT = "%d outcomes were not confirmed before the program ended"
@@ -54,15 +61,13 @@ class BatcherConfig:
         batch_events: The most events in one call, up to 1,000.
         max_age_s: How long an event waits for its batch to fill. A node may then hold the batch for half a second more.
         batches_in_flight: The most calls at the same time, up to 64. The blocking batcher has a thread for each.
-        pending_events: The most events without a result. At this limit `send` waits.
-        deadline_s: How long an event is retried. It should be longer than the restart of a node takes.
+        pending_events: The most events without a result. At this limit `send` raises `BatcherFullError`.
     """
 
     batch_events: int = 500
     max_age_s: float = 0.01
     batches_in_flight: int = 4
     pending_events: int = 10_000
-    deadline_s: float = 60.0
 
     def __post_init__(self) -> None:
         limits = {
@@ -70,18 +75,30 @@ class BatcherConfig:
             "max_age_s": (0, 3_600),
             "batches_in_flight": (1, 64),
             "pending_events": (1, 10_000_000),
-            "deadline_s": (0.001, 86_400),
         }
         for name, (lowest, highest) in limits.items():
             if not lowest <= getattr(self, name) <= highest:
                 raise ValueError(f"{name} must be from {lowest} to {highest}, but is {getattr(self, name)}")
 
 
-class _Item(NamedTuple):
+@dataclass(slots=True)
+class _Item:
     number: int
     accepted_s: float
     event: OutcomeEvent
     receipt: Future[OutcomeResult] | asyncio.Future[OutcomeResult]
+    # Whether an earlier report may have counted the event.
+    maybe_applied: bool = False
+
+    def resolve(self, result: OutcomeResult | Exception) -> None:
+        # The caller may have cancelled the receipt, or `close` may have resolved it.
+        with suppress(InvalidStateError, asyncio.InvalidStateError):
+            if isinstance(result, Exception):
+                self.receipt.set_exception(result)
+                # This marks the error as seen. Otherwise asyncio would log it again for each ignored receipt.
+                self.receipt.exception()
+            else:
+                self.receipt.set_result(result)
 
 
 class _Batches:
@@ -103,14 +120,16 @@ class _Batches:
         self._waiting: deque[_Item] = deque()
         # Events are numbered as they are accepted. A batch in flight is known by the number of its first event.
         self._accepted = 0
-        self._in_flight: set[int] = set()
+        # The events that are waiting or in flight, oldest first.
+        self.pending: OrderedDict[int, _Item] = OrderedDict()
         # The batches in flight that a node may still hold.
         self._patient: set[int] = set()
         self._blocked_senders = 0
         self._flush_below = 0
         self._closed = False
         self._has_logged_invalid = False
-        self.pending = 0
+        self._log_retries_at_s = -math.inf
+        self._undelivered: list[OutcomeEvent] = []
 
     async def add(
         self,
@@ -124,44 +143,48 @@ class _Batches:
         copy = OutcomeEvent()
         copy.CopyFrom(event)
         with self._monitor.lock:
-            if self.pending >= self._config.pending_events:
+            if len(self.pending) >= self._config.pending_events:
                 await self._wait_for_room(timeout_s)
             if self._closed:
                 raise ValueError("the batcher is closed")
-            self._waiting.append(_Item(self._accepted, time.monotonic(), copy, receipt))
+            item = _Item(self._accepted, time.monotonic(), copy, receipt)
+            self._waiting.append(item)
+            self.pending[item.number] = item
             self._accepted += 1
-            self.pending += 1
             if len(self._waiting) == 1 or self._is_urgent():
                 self._monitor.notify()
             if len(self._waiting) >= self._config.batch_events and len(self._patient) == self._config.batches_in_flight:
                 self._end_waits()
 
-    async def flush(self, *, close: bool = False, timeout_s: float | None = None) -> bool:
+    async def flush(self, timeout_s: float | None = None) -> bool:
         with self._monitor.lock:
-            self._closed |= close
             below = self._flush_below = self._accepted
             self._monitor.notify()
             self._end_waits()
             return await self._monitor.wait_for(lambda: self._oldest_pending() >= below, timeout_s)
 
-    async def flush_briefly(self) -> None:
-        """Flushes within a time limit, because the client or the program is ending."""
-        await self.flush(timeout_s=EXIT_WITHIN_S)
+    async def close(self, timeout_s: float | None) -> list[OutcomeEvent]:
+        with self._monitor.lock:
+            self._closed = True
+        await self.flush(timeout_s)
+        self._give_up()
+        return list(self._undelivered)
+
+    async def close_briefly(self) -> None:
+        """Closes the batcher because the client or the program is ending."""
+        await self.close(EXIT_WITHIN_S)
 
     async def work(self) -> None:
         """Reports one batch after the other until the batcher is closed."""
         while batch := await self._take():
             try:
-                await self._resolve(batch)
-            except asyncio.CancelledError:
-                self._waiting.extendleft(reversed(batch))
-                self.pending += len(batch)
-                raise
+                if await self._resolve(batch):
+                    with self._monitor.lock:
+                        await self._monitor.wait_for(lambda: not self.pending, RETRY_PAUSE_S)
             finally:
                 with self._monitor.lock:
-                    self._in_flight.remove(batch[0].number)
                     self._patient.discard(batch[0].number)
-                    self.pending -= len(batch)
+                    self._waiting.extend(item for item in batch if item.number in self.pending)
                     self._monitor.notify()
 
     async def work_in_loop(self) -> None:
@@ -172,11 +195,10 @@ class _Batches:
         except asyncio.CancelledError:
             self._closed = True
             self._flush_below = self._accepted
-            self._config = replace(self._config, deadline_s=min(self._config.deadline_s, EXIT_WITHIN_S))
             try:
                 await asyncio.wait_for(self.work(), EXIT_WITHIN_S)
             except asyncio.TimeoutError:
-                LOG.error(LEFT_AT_EXIT, self.pending)
+                self._give_up()
             raise
 
     async def _wait_for_room(self, timeout_s: float | None) -> None:
@@ -184,7 +206,7 @@ class _Batches:
         self._end_waits()
         self._blocked_senders += 1
         try:
-            if not await self._monitor.wait_for(lambda: self._closed or self.pending < limit, timeout_s):
+            if not await self._monitor.wait_for(lambda: self._closed or len(self.pending) < limit, timeout_s):
                 raise BatcherFullError(f"{limit} events are pending, which is the limit pending_events")
         finally:
             self._blocked_senders -= 1
@@ -206,44 +228,74 @@ class _Batches:
                 await self._monitor.wait_for(lambda: not self._waiting or self._is_urgent(), due_in_s)
             if self._hurry and not self._is_urgent() and not self._blocked_senders:
                 self._patient.add(self._waiting[0].number)
-            batch = [self._waiting.popleft() for _ in range(min(len(self._waiting), self._config.batch_events))]
-            self._in_flight.add(batch[0].number)
-            return batch
+            return [self._waiting.popleft() for _ in range(min(len(self._waiting), self._config.batch_events))]
 
-    async def _resolve(self, batch: list[_Item]) -> None:
-        deadline_s = self._config.deadline_s
-        left_s = max(batch[-1].accepted_s + deadline_s - time.monotonic(), min(deadline_s, SHORTEST_REPORT_S))
-        events = [item.event for item in batch]
+    async def _resolve(self, batch: list[_Item]) -> bool:
+        """Reports a batch once. Returns whether some of its events still lack a final status."""
         with self._monitor.lock:
             patient = batch[0].number in self._patient
         try:
-            results = await self._report(events, left_s, patient)
+            results = await self._report([item.event for item in batch], REPORT_S, patient)
+            answers = list(zip(batch, results, strict=True))
         except Exception as error:
+            # Other refusals can end, for example when an expired access token is renewed.
+            if isinstance(error, AndanteError) and not isinstance(error, InvalidRequestError):
+                for item in batch:
+                    item.maybe_applied = True
+                self._log_retry(str(error))
+                return True
             # Callers may ignore their receipts, so the log must show that events were not counted.
-            LOG.error("%d outcomes could not be reported: %s", len(batch), error)
-            for item in batch:
-                if not item.receipt.done():
-                    item.receipt.set_exception(error)
-                    # This marks the error as seen. Otherwise asyncio would log it again for each ignored receipt.
-                    item.receipt.exception()
-            return
-        if unanswered := [result for result in results if result.status in OPEN_STATUSES]:
-            LOG.error("%d outcomes got no final status in %g s: %s", len(unanswered), deadline_s, unanswered[0].detail)
-        invalid = next((result for result in results if result.status in INVALID_STATUSES), None)
-        if invalid is not None and not self._has_logged_invalid:
-            self._has_logged_invalid = True
-            LOG.error("an outcome got %s, and only the first is logged: %s", status_name(invalid), invalid.detail)
-        for item, result in zip(batch, results, strict=True):
-            if not item.receipt.done():
-                item.receipt.set_result(result)
+            if self.pending:
+                LOG.error("%d outcomes could not be reported: %s", len(batch), error)
+            self._finish([(item, error) for item in batch])
+            return False
+        final = []
+        for item, result in answers:
+            if result.status in OPEN_STATUSES:
+                item.maybe_applied |= result.status == OUTCOME_STATUS_UNKNOWN
+                self._log_retry(result.detail)
+                continue
+            if result.status in INVALID_STATUSES and not self._has_logged_invalid:
+                self._has_logged_invalid = True
+                LOG.error("an outcome got %s, and only the first is logged: %s", status_name(result), result.detail)
+            result.retried |= item.maybe_applied
+            final.append((item, result))
+        self._finish(final)
+        return len(final) < len(batch)
+
+    def _finish(self, answers: Sequence[tuple[_Item, OutcomeResult | Exception]]) -> None:
+        # The receipts come first, because `flush` returns as soon as their events are no longer pending.
+        for item, result in answers:
+            item.resolve(result)
+        with self._monitor.lock:
+            for item, _ in answers:
+                self.pending.pop(item.number, None)
+            self._monitor.notify()
+
+    def _give_up(self) -> None:
+        with self._monitor.lock:
+            left = list(self.pending.values())
+            self.pending.clear()
+            self._waiting.clear()
+            self._undelivered += [item.event for item in left]
+            self._monitor.notify()
+        if left:
+            LOG.error("%d outcomes were not confirmed before the batcher was closed", len(left))
+        for item in left:
+            item.resolve(OutcomeResult(status=OUTCOME_STATUS_UNKNOWN, detail="the batcher was closed"))
+
+    def _log_retry(self, cause: str) -> None:
+        if self.pending and time.monotonic() >= self._log_retries_at_s:
+            self._log_retries_at_s = time.monotonic() + LOG_RETRIES_EVERY_S
+            LOG.warning("%d outcomes are pending and will be retried: %s", len(self.pending), cause)
 
     def _is_urgent(self) -> bool:
         """Returns whether the waiting events should be sent without waiting for more."""
-        is_full = len(self._waiting) >= self._config.batch_events or self.pending >= self._config.pending_events
-        return is_full or self._waiting[0].number < self._flush_below
+        is_full = len(self._waiting) >= self._config.batch_events or len(self.pending) >= self._config.pending_events
+        return is_full or self._oldest_pending() < self._flush_below
 
     def _oldest_pending(self) -> float:
-        return min(self._in_flight, default=self._waiting[0].number if self._waiting else math.inf)
+        return next(iter(self.pending), math.inf)
 
 
 def _hurry_of(client: Client | AsyncClient) -> Callable[[], None] | None:
@@ -260,13 +312,13 @@ def _detach(nodes: Nodes | None, batches: _Batches) -> None:
     if nodes:
         # A batcher may be closed twice.
         with suppress(ValueError):
-            nodes.before_close.remove(batches.flush_briefly)
+            nodes.before_close.remove(batches.close_briefly)
 
 
 class OutcomeBatcher:
     """Collects events and reports them in batches. Share one batcher between threads, and close it before the client.
 
-    An accepted event is retried until it has a final status or its deadline has passed. Events may arrive in any order.
+    An accepted event is retried until it has a final status or the batcher is closed. Events may arrive in any order.
     They are kept only in memory. A program that ends normally without `close` waits up to ten seconds for them.
 
     Batches are patient, so a result usually takes up to half a second. They are not patient while there is a backlog,
@@ -297,21 +349,20 @@ class OutcomeBatcher:
         # A child of `multiprocessing` runs its finalizers at the end, but no hooks of `atexit`.
         self._finalizer = multiprocessing.util.Finalize(None, self._flush_at_exit, exitpriority=0)
         if self._nodes:
-            self._nodes.before_close.append(self._batches.flush_briefly)
+            self._nodes.before_close.append(self._batches.close_briefly)
 
-    def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> Future[OutcomeResult]:
+    def send(self, event: OutcomeEvent, timeout_s: float | None = 0) -> Future[OutcomeResult]:
         """Accepts an event and returns a receipt for its result. The event is reported even if you drop the receipt.
 
-        If the result's status is UNAVAILABLE or UNKNOWN, the deadline has passed, and you should send the event again
-        later. If a node refuses the whole batch, the receipt raises the error. Both cases are also logged. A callback
-        on the receipt runs in the batcher's thread, so it must not wait for the batcher.
+        A callback on the receipt runs in the batcher's thread, so it must not wait for the batcher.
 
         Args:
             event: The event to report.
-            timeout_s: How long to wait while too many events are pending. None waits until a batch is done.
+            timeout_s: How long to wait while too many events are pending. None waits until there is room, which suits
+                a caller that reads from a durable queue.
 
         Raises:
-            BatcherFullError: The timeout has passed.
+            BatcherFullError: Too many events are pending.
             RuntimeError: The batcher was created in another process.
         """
         if self._is_inherited():
@@ -328,23 +379,30 @@ class OutcomeBatcher:
     @property
     def pending_events(self) -> int:
         """The number of accepted events that have no result yet."""
-        return self._batches.pending
+        return len(self._batches.pending)
 
     def flush(self) -> None:
-        """Sends the waiting events at once, and returns when all events accepted so far have results."""
+        """Sends the waiting events at once, and waits for their results, even through an outage."""
         if not self._is_inherited():
             finish(self._batches.flush())
 
-    def close(self) -> None:
-        """Accepts no more events, and returns when all events have results."""
+    def close(self, timeout_s: float | None = CLOSE_WITHIN_S) -> list[OutcomeEvent]:
+        """Accepts no more events, and waits for the pending ones.
+
+        Returns the events that have no final status after the timeout. Store them and send them again later. Their
+        number is logged, and their receipts get the status UNKNOWN.
+        """
         if self._is_inherited():
-            return
-        finish(self._batches.flush(close=True))
+            return []
+        undelivered = finish(self._batches.close(timeout_s))
         atexit.unregister(self._flush_at_exit)
         self._finalizer.cancel()
         _detach(self._nodes, self._batches)
-        for worker in self._workers:
-            worker.join()
+        # A thread whose report is still under way ends by itself.
+        if not undelivered:
+            for worker in self._workers:
+                worker.join()
+        return undelivered
 
     def _is_inherited(self) -> bool:
         """Returns whether this is the copy in a forked process. The threads and the events stay with the parent."""
@@ -383,11 +441,11 @@ class AsyncOutcomeBatcher:
         self._process = os.getpid()
         self._nodes = _nodes_of(client)
         if self._nodes:
-            self._nodes.before_close.append(self._batches.flush_briefly)
+            self._nodes.before_close.append(self._batches.close_briefly)
         atexit.register(self._flush_at_exit)
         self._workers[0].add_done_callback(lambda _: atexit.unregister(self._flush_at_exit))
 
-    async def send(self, event: OutcomeEvent, timeout_s: float | None = None) -> asyncio.Future[OutcomeResult]:
+    async def send(self, event: OutcomeEvent, timeout_s: float | None = 0) -> asyncio.Future[OutcomeResult]:
         """Accepts an event like `OutcomeBatcher.send`. Await the returned receipt if you need the result."""
         receipt: asyncio.Future[OutcomeResult] = asyncio.get_running_loop().create_future()
         await self._batches.add(event, receipt, timeout_s)
@@ -396,17 +454,20 @@ class AsyncOutcomeBatcher:
     @property
     def pending_events(self) -> int:
         """The number of accepted events that have no result yet."""
-        return self._batches.pending
+        return len(self._batches.pending)
 
     async def flush(self) -> None:
-        """Sends the waiting events at once, and returns when all events accepted so far have results."""
+        """Sends the waiting events at once, and waits for their results, even through an outage."""
         await self._batches.flush()
 
-    async def close(self) -> None:
-        """Accepts no more events, and returns when all events have results."""
-        await self._batches.flush(close=True)
+    async def close(self, timeout_s: float | None = CLOSE_WITHIN_S) -> list[OutcomeEvent]:
+        """Accepts no more events, and returns the undelivered ones like `OutcomeBatcher.close`."""
+        undelivered = await self._batches.close(timeout_s)
+        for worker in self._workers:
+            worker.cancel()
         await asyncio.wait(self._workers)
         _detach(self._nodes, self._batches)
+        return undelivered
 
     def _flush_at_exit(self) -> None:
         """Runs a loop again that was stopped without cancelling its tasks, as `run_until_complete` leaves it."""
@@ -416,7 +477,7 @@ class AsyncOutcomeBatcher:
         if loop.is_running():
             wait([asyncio.run_coroutine_threadsafe(self._batches.flush(), loop)], EXIT_WITHIN_S)
         elif not loop.is_closed():
-            loop.run_until_complete(self._batches.flush_briefly())
+            loop.run_until_complete(self._batches.close_briefly())
         if self.pending_events:
             LOG.error(LEFT_AT_EXIT, self.pending_events)
 

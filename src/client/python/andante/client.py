@@ -187,9 +187,9 @@ class Client:
     def close(self) -> None:
         """Closes all connections and cancels the calls that are still running.
 
-        It first waits up to ten seconds for the pending events of a batcher that is still open.
+        It first closes a batcher that is still open, and waits up to ten seconds for its pending events.
         """
-        finish(self._nodes.flush_batchers())
+        finish(self._nodes.close_batchers())
         self._nodes.close()
 
     def __enter__(self) -> Self:
@@ -245,7 +245,7 @@ class AsyncClient(_Calls):
     async def close(self) -> None:
         """Closes all connections like `Client.close`."""
         try:
-            await self._connections.flush_batchers()
+            await self._connections.close_batchers()
         finally:
             await self._connections.close()
 

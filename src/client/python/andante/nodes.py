@@ -90,11 +90,11 @@ class Nodes(ABC):
         """Returns whether this is the copy in a forked process."""
         return self._created_in != os.getpid()
 
-    async def flush_batchers(self) -> None:
+    async def close_batchers(self) -> None:
         """Lets the open batchers report their events while the connections are still there."""
         if not self.is_inherited():
-            for flush in list(self.before_close):
-                await flush()
+            for close in list(self.before_close):
+                await close()
 
     async def attempt(
         self, method: Method, request: Any, timeout_s: float, *, may_be_held: bool = False, is_urgent: bool = False

@@ -618,12 +618,12 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Stops accepting calls. Calls that are already running may finish. It first waits up to ten seconds for the
-     * pending events of a batcher that is still open.
+     * Stops accepting calls. Calls that are already running may finish. It first closes a batcher that is still open,
+     * and waits up to ten seconds for its pending events.
      */
     @Override
     public void close() {
-        batchers.forEach(OutcomeBatcher::flushBriefly);
+        batchers.forEach(batcher -> batcher.close(OutcomeBatcher.EXIT_WITHIN));
         reconnects.shutdown();
         health.close();
         Nodes.forget(health);
