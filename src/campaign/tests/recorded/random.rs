@@ -20,7 +20,7 @@ use super::recorder::Recorder;
 use crate::stage::{self, MARKETS, SURFACES, TRACKS};
 
 /// The latest level of a new log.
-const LEVEL: u32 = 7;
+const LEVEL: u32 = 8;
 /// The book has no calendar, so the months of a log can all have this length.
 const MONTH_DAYS: u32 = 31;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -446,7 +446,8 @@ impl Draw {
             let measures_late = detailed.measured && self.level >= 5 && !self.one_in(10);
             let hold_out_ppm = if measures_late { self.pick(&[0, 1, 100_000, 1_000_000, u32::MAX]) } else { 0 };
             let seal = self.since(5, u64::from(sequence) + 1);
-            let detailed = Outcome { measures_late, hold_out_ppm, seal, ..detailed };
+            let has_history = self.level >= 8 && self.one_in(3);
+            let detailed = Outcome { measures_late, hold_out_ppm, seal, has_history, ..detailed };
             let is_version_2 = self.level >= 4 && !self.one_in(15);
             self.tokens.push(if is_version_2 { detailed } else { plain });
         }

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The level up to which a new log upgrades its clusters.
-const LEVEL: u32 = 7;
+const LEVEL: u32 = 8;
 const SHARDS: u32 = 3;
 
 /// A file of `tests/logs` is this message. The index 1 begins another cluster.
