@@ -11,7 +11,7 @@ use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 
 /// The highest feature level that was released.
-pub(crate) const RELEASED_LEVEL: u32 = 7;
+pub(crate) const RELEASED_LEVEL: u32 = 8;
 const _: () = assert!(FEATURE_LEVEL <= RELEASED_LEVEL + 1, "a released level has no data directory here");
 /// From level 5 on, a sample has an adjustment that charges this amount.
 const ADJUSTED_MICROS: u64 = 7_000_000;
@@ -171,6 +171,18 @@ fn data_from_level_6_on_keeps_its_accounts_closed_months_stops_and_late_saves() 
     }
 }
 
+#[test]
+fn data_from_level_8_on_bills_the_token_of_a_request_with_a_history_once() {
+    for level in 8..=RELEASED_LEVEL {
+        let token = sample_json(level, "json")["with_history_token"].take();
+        let cluster = Cluster::start(setup(level));
+        assert_eq!(report(&cluster, &token, "60000")["status"], "BILLED", "level {level}");
+        assert_eq!(report(&cluster, &token, "60000")["status"], "DUPLICATE", "level {level}");
+        let campaign = json!({"campaign": {"spec": {"frequency_cap": 1}, "ledger": {"billed": 2}}});
+        check(&cluster, "campaign get returning", &campaign);
+    }
+}
+
 /// Runs a command, and checks that its answer contains `expected`.
 fn check(cluster: &Cluster, line: &str, expected: &Value) {
     contains(&cluster.json(0, &line.split(' ').collect::<Vec<_>>()), expected, line);
@@ -243,9 +255,14 @@ fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
     let spent = match level {
         4 => 68_000,
         5 => 68_000 + ADJUSTED_MICROS,
-        _ => 68_000 + ADJUSTED_MICROS + CLOSED_MICROS,
+        6 | 7 => 68_000 + ADJUSTED_MICROS + CLOSED_MICROS,
+        _ => 69_000 + ADJUSTED_MICROS + CLOSED_MICROS,
     };
-    let billed = if level >= 6 { 70 } else { 68 };
+    let billed = match level {
+        4 | 5 => 68,
+        6 | 7 => 70,
+        _ => 71,
+    };
     let total =
         json!({"billed": billed, "spent_micros": spent, "reversed": 1, "credited_micros": 1_000, "held_out": 2});
     contains(&cluster.json(0, &["report"])["total"], &total, "the report");
@@ -270,7 +287,8 @@ fn check_feed(cluster: &Cluster, level: u32) {
         4 => [68, 1, 12, 0, 0, 0],
         5 => [68, 1, 17, 1, 0, 0],
         6 => [70, 1, 23, 2, 14, 5],
-        _ => [70, 1, 23, 2, 15, 5],
+        7 => [70, 1, 23, 2, 15, 5],
+        _ => [71, 1, 25, 2, 15, 5],
     };
     assert_eq!(["billing", "reversal", "change", "adjustment", "account", "rights"].map(count), counts);
     let expected = feed_rows(&std::fs::read(sample_file(level, "feed.jsonl")).expect("the sample has a feed"));

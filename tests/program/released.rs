@@ -9,6 +9,8 @@ mod version_0_5;
 mod version_0_6;
 #[path = "../released_clients/version_0_7.rs"]
 mod version_0_7;
+#[path = "../released_clients/version_0_8.rs"]
+mod version_0_8;
 
 use std::{
     collections::BTreeSet,
@@ -292,6 +294,12 @@ fn a_program_for_the_additions_of_the_rust_client_0_6_still_works() {
 fn a_program_for_the_additions_of_the_rust_client_0_7_still_works() {
     let desk = Desk::for_released_clients();
     tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_7::run(&desk.0.addresses()[0]));
+}
+
+#[test]
+fn a_program_for_the_additions_of_the_rust_client_0_8_still_works() {
+    let desk = Desk::for_released_clients();
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_8::run(&desk.0.addresses()[0]));
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     let rankings = repository("src/client/tests/rankings.tsv");
     assert_eq!(succeed(classes.program("Slates").arg(rankings)).as_deref(), Ok("passed"));
 
-    for class in ["Version05", "Version06", "Version07"] {
+    for class in ["Version05", "Version06", "Version07", "Version08"] {
         let released = repository(&format!("tests/released_clients/{class}.java"));
         classes.compile(&STRICT, &[released]).expect("a program for the released client compiles");
         let desk = Desk::for_released_clients();

@@ -57,6 +57,12 @@ first_of() {
 try_slot() { score "$1" --slots 1 | pick '"".join(placement["token"] for placement in it["placements"])'; }
 try_offer() { score "$1" --offers --arm 7 | pick '"".join(offer["quote"] for offer in it["offers"])'; }
 slot() { first_of try_slot "$1"; }
+# A slate for a listener whose history is empty. The book then records no play for the frequency cap.
+try_slate() {
+    echo '{"history": {"campaigns": [], "times_ms": []}}' |
+        andante score --file - --listener anna --market DE --candidate "a:2,b:1.01,t-$1:1" --slate-length 2 --build-slate |
+        pick '"".join(track["placement"]["token"] for track in it["tracks"] if track["placement"])'
+}
 claim() { andante claim "$(first_of try_offer "$1")" "${@:2}" | pick 'it["results"][0]["placement"]["token"]'; }
 barred_tracks() { andante campaign get "$1" | pick 'it["campaign"].get("barred_tracks", "")'; }
 last_closed_day() { andante owner get "$1" | pick 'it["owner"]["last_closed_day"]'; }
@@ -185,6 +191,11 @@ quietly campaign pause "$carrier"
 quietly opt-in withdraw --track w-2 --owner west --yes
 quietly access token create sales --role seller
 quietly cluster settings --set displaced_share_limit=0.4 --set declined_setup=zones
+# Two tokens of a capped campaign come from requests with a history. One of them stays open.
+create returning --owner label --frequency-cap 1 --hold-ms 3600000
+stream BILLED "$(first_of try_slate returning)"
+with_history=$(first_of try_slate returning)
+quietly campaign pause returning
 stop TERM
 
 # The last run ends with a crash, so its commands may be only in the log.
@@ -210,11 +221,11 @@ stop KILL
 
 tar --owner=0 --group=0 --numeric-owner -czf "$sample.tar.gz" data
 andante debug digest --data-dir data >"$sample.digests.json"
-export open settled punctual late reversed unreported held_out bound closed_month carrier
+export open settled punctual late reversed unreported held_out bound with_history closed_month carrier
 python3 - "${reads[@]}" >"$sample.json" <<'PY'
 import json, os, sys
 
-names = ["open", "settled", "punctual", "late", "reversed", "unreported", "held_out", "bound"]
+names = ["open", "settled", "punctual", "late", "reversed", "unreported", "held_out", "bound", "with_history"]
 content = {f"{name}_token": os.environ[name] for name in names}
 content.update({name: os.environ[name] for name in ["closed_month", "carrier"]})
 content["campaigns"] = json.load(open("campaigns.json"))
