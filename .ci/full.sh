@@ -34,7 +34,7 @@ step_large_clusters() {
     for plan in chaos/plans/large/*.json; do
         "$driver" sim --plan "$plan" --seeds 1..2 --out "$target/chaos-failures" --wall-limit-s 7200
     done
-    local packed=../shared/released/andante-530ba2b-$(uname -m).xz
+    local packed=../shared/released/andante-5432b03-$(uname -m).xz
     if [ -f "$packed" ]; then
         xz -dc "$packed" >"$target/andante-released" && chmod +x "$target/andante-released"
         released=(--upgrade-from "$target/andante-released")

@@ -18,8 +18,9 @@ lint_protos() (
         "$buf" lint src/router/peer/proto --config "{$peer_modules,\"lint\":{\"use\":[\"STANDARD\"]}}"
 )
 
-# No message or field of the latest release may disappear or change its meaning. .ci/released/level-N holds the images of
-# the .proto files of feature level N. deploy/releasing.md says how to add a level.
+# No message or field of the latest release may disappear or change its meaning, apart from the API's intended breaks in
+# .ci/released/breaks.txt. .ci/released/level-N holds the images of the .proto files of feature level N.
+# deploy/releasing.md says how to add a level.
 unbroken_protos() (
     buf=$(realpath "$tools/bin/buf")
     released=$(realpath "$(ls -d .ci/released/level-* | sort -V | tail -1)")
@@ -29,7 +30,8 @@ unbroken_protos() (
             --against "$released/$3.binpb"
     }
     # Users generate code from the API, so its names must stay too. For the others, only the encoding must stay.
-    unbroken src/api/proto FILE api && unbroken src/campaign/proto WIRE book && unbroken cluster/src/proto WIRE cluster || return 1
+    diff <(grep -v '^#\|^$' .ci/released/breaks.txt | sort) <(unbroken src/api/proto FILE api 2>&1 | cut -d: -f4- | sort) || return 1
+    unbroken src/campaign/proto WIRE book && unbroken cluster/src/proto WIRE cluster || return 1
     unbroken src/base/access/proto WIRE access && unbroken src/base/records/proto WIRE node && cd "$root" &&
         "$buf" breaking src/router/peer/proto --config "{$peer_modules,\"breaking\":{\"use\":[\"WIRE\"]}}" --against "$released/peer.binpb"
 )

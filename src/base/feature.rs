@@ -94,12 +94,14 @@
 //!
 //!   One operation can empty several nodes. Outside the log, requests for tokens share a call ([`SHARED_TAKES`]), and a
 //!   node that leaves hands over its counts for forecasts ([`HANDED_COUNTS`]).
-//! - **8** This level is not released yet. A request can carry its listener's history, and the book then records no play for
+//! - **8** A request can carry its listener's history, and the book then records no play for
 //!   the frequency cap ([`LISTENER_HISTORY`]). An owner can opt in a million tracks ([`LARGE_OPT_INS`]). The book
 //!   limits each allowance to the leader's `allowance_life_max_ms` ([`LIMITED_LIVES`]).
 //!
 //!   A node reports that it is stopping, or that its memory for frequency caps is full. The exchange carries the clock and the
 //!   heartbeats of watches, and a watch carries its shard's stamps. None of this needs a check, because older programs ignore it.
+//! - **9** This level is not released yet. The directory holds the default frequency cap and the restriction of labels, and a
+//!   new cluster stores safe values ([`SAFE_DEFAULTS`]).
 //!
 //! The directory's commands for nodes, shards, operations and the level itself need no check: programs of level 1 can
 //! neither form nor join a cluster of several nodes, so every replica of such a directory supports them. A single node
@@ -123,7 +125,10 @@ use andante_cluster::directory::Directory;
 use crate::{records::SurfaceList, wire_spec};
 
 /// Highest feature level that this program supports.
-pub const FEATURE_LEVEL: u32 = 8;
+pub const FEATURE_LEVEL: u32 = 9;
+
+/// From this level on the directory holds `frequency_cap` and `restrict_labels`.
+pub const SAFE_DEFAULTS: u32 = 9;
 
 /// From this level on frequency caps are counted in the history of a request that has one.
 pub const LISTENER_HISTORY: u32 = 8;

@@ -1,7 +1,7 @@
 //! Scripts that were written for a released program keep working. `tests/data/released` records the options, defaults
-//! and exit codes of the releases. This program may add to them, but it must not remove or change anything.
+//! and exit codes of the releases. This program may add to them. It removes or changes only what `breaks.txt` lists there.
 //!
-//! If one of these tests fails, change the program back. The records are never generated again.
+//! If one of these tests fails by accident, change the program back. The records are never generated again.
 
 #[path = "../released_clients/version_0_5.rs"]
 mod version_0_5;
@@ -156,15 +156,18 @@ fn built(mut command: clap::Command) -> clap::Command {
 #[test]
 fn every_released_command_and_option_keeps_its_names_default_and_variables() {
     let command = built(andante_cli::command(""));
+    let mut broken = BTreeSet::new();
     for level in FIRST_LEVEL..=RELEASED_LEVEL {
         let name = format!("level-{level}.options.txt");
         // Only the program of a level can write that level's listing, and only once.
         if level == FEATURE_LEVEL && !record(&name).exists() && std::env::var_os("ANDANTE_GENERATE").is_some() {
             fs::write(record(&name), listing(&command, "andante")).expect("writes");
         }
-        let broken = broken_promises(&command, &read_record(&name));
-        assert!(broken.is_empty(), "level {level} was released with these:\n{}", broken.join("\n"));
+        broken.extend(broken_promises(&command, &read_record(&name)));
     }
+    let listed = read_record("breaks.txt");
+    let intended = listed.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    assert_eq!(broken, intended.map(str::to_owned).collect(), "the breaks differ from the intended ones");
 }
 
 #[test]

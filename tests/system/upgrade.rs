@@ -49,6 +49,7 @@ const LEVEL_4: Release = (4, "7b7ca60");
 const LEVEL_5: Release = (5, "9ed5d62");
 const LEVEL_6: Release = (6, "d5e4b9a");
 const LEVEL_7: Release = (7, "530ba2b");
+const LEVEL_8: Release = (8, "5432b03");
 const AS_LEVEL_1: [&str; 2] = ["--feature-level", "1"];
 /// The exit code of a command that was refused.
 const REFUSED: i32 = 4;
@@ -479,13 +480,25 @@ fn a_held_upgrade_from_level_6_can_go_back_until_it_is_finalized() {
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn the_program_of_level_7_is_replaced_without_a_failed_request() {
     upgrade_from(LEVEL_7, false);
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn a_held_upgrade_from_level_7_can_go_back_until_it_is_finalized() {
     upgrade_from(LEVEL_7, true);
+}
+
+#[test]
+fn the_program_of_level_8_is_replaced_without_a_failed_request() {
+    upgrade_from(LEVEL_8, false);
+}
+
+#[test]
+fn a_held_upgrade_from_level_8_can_go_back_until_it_is_finalized() {
+    upgrade_from(LEVEL_8, true);
 }
 
 #[test]

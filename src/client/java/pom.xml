@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>andante</groupId>
   <artifactId>andante-client</artifactId>
-  <version>0.8.0</version>
+  <version>0.9.0</version>
   <description>A client that requests promotion scores from an Andante cluster and reports outcomes</description>
 
   <properties>

@@ -10,7 +10,7 @@ use andante_testkit::{
     skip::or_skip,
 };
 
-use super::{LEVEL_7, unpack};
+use super::{LEVEL_8, unpack};
 use crate::{
     common::{Mode, RETRY_LOST_SCORES, Workload},
     failover::operations::operate,
@@ -38,7 +38,7 @@ fn transfer(cluster: &Cluster, to: usize) -> ShardStatus {
 fn play(usual: &Path, odd: &Path) {
     let mode = Mode { program: usual.into(), shards: 1, ..Mode::counted() };
     let snapshots = format!("settings.snapshot_every_entries={SNAPSHOT_EVERY_ENTRIES}");
-    let level = LEVEL_7.0.to_string();
+    let level = LEVEL_8.0.to_string();
     let mut cluster = Cluster::start(mode.setup(2).with_args(&["--set", &snapshots, "--feature-level", &level]));
     assert_eq!(cluster.add(), ODD);
     cluster.members[ODD].binary = odd.into();
@@ -79,13 +79,13 @@ fn play(usual: &Path, odd: &Path) {
 #[test]
 fn a_new_node_elects_takes_over_and_catches_up_among_released_ones() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let Some(released) = or_skip("Raft among released nodes", unpack(LEVEL_7.1, dir.path())) else { return };
+    let Some(released) = or_skip("Raft among released nodes", unpack(LEVEL_8.1, dir.path())) else { return };
     play(&released, &Mode::counted().program);
 }
 
 #[test]
 fn a_released_node_elects_takes_over_and_catches_up_among_new_ones() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let Some(released) = or_skip("Raft with a released node", unpack(LEVEL_7.1, dir.path())) else { return };
+    let Some(released) = or_skip("Raft with a released node", unpack(LEVEL_8.1, dir.path())) else { return };
     play(&Mode::counted().program, &released);
 }

@@ -19,7 +19,8 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::{
-    LEVEL_5, LEVEL_6, LEVEL_7, REFUSED, Release, assert_equal_replicas, level, new_command, unpack, until_raised,
+    LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, REFUSED, Release, assert_equal_replicas, level, new_command, unpack,
+    until_raised,
 };
 use crate::common::{ANDANTE, Killed, Mode, Workload, workload};
 
@@ -125,8 +126,14 @@ fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_6() {
 }
 
 #[test]
+#[ignore = "repeats the upgrades from the oldest and the latest level"]
 fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_7() {
     upgrade_with_a_label(LEVEL_7);
+}
+
+#[test]
+fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_8() {
+    upgrade_with_a_label(LEVEL_8);
 }
 
 fn upgrade_with_a_label((released_level, commit): Release) {
