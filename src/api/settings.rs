@@ -72,7 +72,7 @@ pub static SETTINGS: &[Setting] = settings! {
         5 surfaces: Targets, Optional, level 1, option "surface", column 5 "surfaces" | "surface",
             "Surfaces", "Such as radio, autoplay, mix. Empty means all surfaces.";
         16 frequency_cap: Count, Optional, level 1, option "frequency-cap", column 15 "frequency_cap",
-            "Frequency cap" in "per listener", "The most placements for one listener. Empty means no limit.";
+            "Frequency cap" in "per listener", "The most placements for one listener, such as 3, or none.";
     }
     More {
         3 labels: Labels, Optional, level 1, option "tag", column 18 "labels" | "label",
@@ -153,8 +153,8 @@ pub enum Kind {
     Money(Field<u64>),
     /// A number of plays, which people may write with thousands separators.
     Plays(Field<u64>),
-    /// A small whole number.
-    Count(Field<u32>),
+    /// A small whole number. 0 means none, and unset means the cluster's default.
+    Count(Field<Option<u32>>),
     /// A length of time in milliseconds.
     Duration(Field<u64>),
     /// A length of time in milliseconds that people give in days. 0 means none, and unset means the cluster's default.
@@ -223,6 +223,7 @@ impl Setting {
         match self.kind {
             Kind::TimeZone(field) => !matches!(field.of(spec).as_str(), "" | "UTC"),
             Kind::Window(field) => field.of(spec).is_some_and(|ms| ms > 0),
+            Kind::Count(field) => field.of(spec).is_some_and(|count| count > 0),
             Kind::Number(field) => *field.of(spec) != 0.0,
             _ => self.is_given(spec),
         }
@@ -255,7 +256,7 @@ impl Setting {
             }
             Kind::Start(field) | Kind::End(field) | Kind::Duration(field) => field.of(spec).to_string(),
             Kind::Money(field) | Kind::Plays(field) => field.of(spec).to_string(),
-            Kind::Count(field) => field.of(spec).to_string(),
+            Kind::Count(field) => field.of(spec).map(|count| count.to_string()).unwrap_or_default(),
             Kind::Window(field) => field.of(spec).map(|ms| ms.to_string()).unwrap_or_default(),
             Kind::Number(field) => field.of(spec).to_string(),
             Kind::Billable(field) => {

@@ -75,7 +75,7 @@
 //!   nodes wait for this level.
 //! - **6** Nodes tell each other their verified time, the tracks that they have spared, and the protection that a campaign
 //!   has earned. That needs no check, because older programs ignore it. The directory holds the limit on the displaced
-//!   share ([`DISPLACED_SHARE`]) and the declined items of the set-up ([`DECLINED_SETUP`]). In the book:
+//!   share ([`DISPLACED_SHARE`]). In the book:
 //!   - Late reports ([`LATE_REPORTS`]): a shard counts what becomes of silent tokens, and late skips and saves count.
 //!   - A carrier counts the tracks that paid campaigns have displaced ([`DISPLACED_SHARE`]).
 //!   - Leaders bar ineligible tracks and the opt-ins of other owners' tracks without any term ([`RIGHTS`]). With the same
@@ -288,9 +288,6 @@ pub const RIGHTS: u32 = 6;
 
 /// From this level on each owner has an account with a journal, in the shard of its name.
 pub const ACCOUNTS: u32 = 6;
-
-/// From this level on the directory holds `declined_setup`.
-pub const DECLINED_SETUP: u32 = 6;
 
 /// From this level on a campaign may have enough open allowances for the largest cluster.
 pub const MANY_HOLDERS: u32 = 6;

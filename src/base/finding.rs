@@ -72,7 +72,7 @@ kinds! {
     UpgradeHeld = "upgrade_held",
     NodeCordoned = "node_cordoned",
     ConnectionsFull = "connections_full",
-    NoListenerCostLimit = "no_listener_cost_limit",
+    OlderDefaults = "older_defaults",
     ZoneSurvived = "zone_survived",
     ZoneCritical = "zone_critical",
     Uneven = "uneven",

@@ -266,7 +266,6 @@ rpcs! {
         GetDiagnostics: Some(Role::Operator), READS, Calls;
         GetClusterSettings: Some(Role::Operator), READS, Calls;
         UpdateClusterSettings: Some(Role::Operator), WRITES, Calls;
-        GetSetup: Some(Role::Seller), READS, Calls;
         PlanOperation: Some(Role::Operator), READS, Calls;
         StartOperation: Some(Role::Operator), WRITES, Calls;
         GetOperation: Some(Role::Operator), READS, Calls;

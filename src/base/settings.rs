@@ -12,8 +12,8 @@ use crate::documented::documented;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_LIFE_MIN_MS};
 
 pub use cluster::{
-    BySurface, CLOSE_GRACE_MAX_MS, ClusterSetting, ClusterSettings, Currency, Kind, SETUP_ITEMS, SKEW_MARGIN_MAX_MS,
-    SettingsInForce, Value, VersionedSettings,
+    BySurface, CLOSE_GRACE_MAX_MS, ClusterSetting, ClusterSettings, Currency, FREQUENCY_CAP, Kind, LISTENER_COST_LIMIT,
+    SKEW_MARGIN_MAX_MS, SettingsInForce, Value, VersionedSettings,
 };
 
 /// Time between publishing a key for placement tokens and minting with it: every node that can be reached has the key

@@ -20,7 +20,7 @@ pub fn to_book(spec: &v1::CampaignSpec, now_ms: u64) -> proto::Spec {
         v1::BillableKind::Impression => proto::Kind::Impression,
         v1::BillableKind::Stream | v1::BillableKind::Unspecified => proto::Kind::Stream,
     };
-    let window_ms = match (spec.frequency_cap, spec.frequency_window_ms) {
+    let window_ms = match (spec.frequency_cap(), spec.frequency_window_ms) {
         (1.., 0) => FREQUENCY_WINDOW_DEFAULT_MS,
         (_, window_ms) => window_ms,
     };
@@ -46,7 +46,7 @@ pub fn to_book(spec: &v1::CampaignSpec, now_ms: u64) -> proto::Spec {
         relevance_floor: spec.relevance_floor,
         relative_floor: spec.relative_floor,
         boost_cap: or(spec.boost_cap, BOOST_CAP_DEFAULT),
-        frequency_cap: spec.frequency_cap,
+        frequency_cap: spec.frequency_cap(),
         frequency_window_ms: window_ms,
         expected_billable_share: or(spec.expected_billable_share, BILLABLE_SHARE_DEFAULT),
         opt_in: None,
@@ -85,7 +85,7 @@ pub fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
         relevance_floor: spec.relevance_floor,
         relative_floor: spec.relative_floor,
         boost_cap: spec.boost_cap,
-        frequency_cap: spec.frequency_cap,
+        frequency_cap: Some(spec.frequency_cap),
         frequency_window_ms: spec.frequency_window_ms,
         expected_billable_share: spec.expected_billable_share,
     }

@@ -312,8 +312,6 @@ impl Client {
     }
 
     calls! { Cluster:
-        /// What is not set up yet, with the recommended changes.
-        get_setup(Read, GetSetupRequest) -> GetSetupResponse;
         /// The steps of an operation on nodes and shards, without starting it.
         plan_operation(Read, PlanOperationRequest) -> PlanOperationResponse;
         /// One operation with the state of its steps.

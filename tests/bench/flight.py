@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import argparse
 import asyncio
-import subprocess
 import sys
 import time
 from contextlib import AsyncExitStack
@@ -43,7 +42,7 @@ PARTS = {"head": 150, "middle": 500, "tail": None}
 CAMPAIGNS_IN_PART = 80
 BUDGETS = (10, 30, 100, 300)
 LEAD_S = 8
-# The highest daily frequency cap that the recommended terms allow.
+# The default daily frequency cap.
 FREQUENCY_CAP = 3
 # The lengths of a radio's visits follow a log-logistic distribution, with this median and shape. Half of the visits
 # have up to 15 tracks, and a fifth reach the limit of 50.
@@ -93,7 +92,7 @@ async def fly(
             "owner": campaign.part,
             "track_ids": [f"t{track}" for track in campaign.tracks],
             "budget": campaign.plays * PRICE,
-            "frequency_cap": FREQUENCY_CAP if args.set_up else 0,
+            "frequency_cap": args.frequency_cap,
         }
         for number, campaign in enumerate(campaigns)
     }
@@ -132,10 +131,7 @@ async def measure(args: argparse.Namespace) -> None:
     campaigns = draw_campaigns(visits, recommender.item_count, chance)
     async with AsyncExitStack() as stack:
         addresses = stack.enter_context(cluster(args.program, args.port))
-        if args.set_up:
-            setup = ["cluster", "setup", "--currency=EUR", "--decline=credit-limit", "--yes", f"--addr={addresses[0]}"]
-            subprocess.run([args.program, *setup], stdout=subprocess.DEVNULL, check=True)
-        if args.limit:
+        if args.limit is not None:
             set_limit(args.program, addresses[0], args.limit)
         clients = [await stack.enter_async_context(AsyncClient([address])) for address in addresses]
         service = Service(clients, await stack.enter_async_context(AsyncOutcomeBatcher(clients[0], BATCHES)))
@@ -167,8 +163,8 @@ async def measure(args: argparse.Namespace) -> None:
 
 def main() -> int:
     parser = flight_parser(__doc__)
-    parser.add_argument("--set-up", action="store_true", help="use the values that `andante cluster setup` recommends")
-    parser.add_argument("--limit", type=float, help="a limit on listener cost, such as 0.01 (default: none)")
+    parser.add_argument("--frequency-cap", type=int, default=FREQUENCY_CAP, help="0 means none (default: 3)")
+    parser.add_argument("--limit", type=float, help="a limit on listener cost, or 0 for none (default: 0.01)")
     parser.add_argument("--radio", action="store_true", help="let a visit have any length instead of one slate")
     parser.add_argument("--organic-depth", type=int, default=0, help="what the ranker sends (default: none)")
     parser.add_argument("--requests", type=int, default=14_400, help="in the whole flight (default: 14400)")

@@ -1,6 +1,6 @@
 """Compares `andante simulate --replay` with a live flight on the same requests, and measures how a replay scales.
 
-Both have the recommended set-up. Half of the campaigns want more plays than their tracks can get. The exit code is 1 if
+Both have the default settings. Half of the campaigns want more plays than their tracks can get. The exit code is 1 if
 a flight's revenue is further from the replay than its `Flight` allows, or if ten times the requests take over twelve
 times the CPU time or memory.
 
@@ -100,7 +100,7 @@ def fly(program: Path, sheet: Path, flight: Flight) -> int:
     chance = random.Random(2)
     receipts = []
     with node(program, sheet.with_name("data")) as (_, address), Client(address) as client:
-        set_up = ["cluster", "setup", "--currency=EUR", "--decline=credit-limit", "--yes"]
+        set_up = ["cluster", "setup", "--currency=EUR", "--yes"]
         for command in [set_up, ["campaign", "import", str(sheet)]]:
             subprocess.run([program, *command, "--addr", address], check=True, capture_output=True)
         began = time.monotonic()

@@ -1,6 +1,6 @@
 """Measures what a slate costs on clusters of 3 to 24 nodes, and fits the model by which clusters are sized.
 
-Each cluster has the recommended set-up, an account and a track register. It is measured while idle, and then under a
+Each cluster has the default settings, an account and a track register. It is measured while idle, and then under a
 load of slates for listeners who return with their histories. A small machine cannot show the rates of a large cluster,
 so the figures are counts and CPU time, summed over all nodes. The model is fitted on the clusters with up to twelve
 nodes, and tested on the largest one. The exit code is 1 if a figure misses its target.
@@ -217,7 +217,7 @@ async def measure_cluster(program: Path, port: int, shape: Shape) -> list[Sample
             cluster(program, port, shape.nodes, shards=shape.shards, serve_only=shape.serve_only)
         )
         for command, text in [
-            (["cluster", "setup", "--currency=EUR", "--decline=credit-limit", "--yes"], ""),
+            (["cluster", "setup", "--currency=EUR", "--yes"], ""),
             (["owner", "set-terms", "label", "--set=max-campaigns=10000"], ""),
             (["track", "import", "-"], "track_id,owner\nc0-0,label\n"),
         ]:

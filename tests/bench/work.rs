@@ -18,10 +18,7 @@ mod scores {
 
 use std::{path::Path, process::Command, time::Duration};
 
-use andante_api::v1::{
-    BuildSlateRequest, BuildSlateResponse, CampaignSpec, GetSetupRequest, ImportCampaignsRequest, PromotionHistory,
-    cluster_service_client::ClusterServiceClient,
-};
+use andante_api::v1::{BuildSlateRequest, BuildSlateResponse, CampaignSpec, ImportCampaignsRequest, PromotionHistory};
 use andante_testkit::served::Served;
 use andante_tools::{bench::Mix, load::Flow};
 use andante_virtual_time::now_ms;
@@ -74,9 +71,9 @@ const fn row(name: &'static str, candidates: usize, has_history: bool, is_own_sl
     Row { name, candidates, has_history, is_own_slate }
 }
 
-const WITH_DEFAULTS: [Row; 2] =
-    [row("a health check", 0, false, false), row("50 candidates, default settings", 50, false, false)];
-const RECOMMENDED: [Row; 4] = [
+const WITHOUT_CAP: [Row; 2] =
+    [row("a health check", 0, false, false), row("50 candidates, no frequency cap", 50, false, false)];
+const WITH_CAP: [Row; 4] = [
     row("50 candidates", 50, false, false),
     row("50 candidates with a history", 50, true, false),
     row("50 candidates with a history and an own slate", 50, true, true),
@@ -86,8 +83,8 @@ const RECOMMENDED: [Row; 4] = [
 fn main() -> anyhow::Result<()> {
     match &std::env::args().collect::<Vec<_>>()[1..] {
         [argument] if argument == CALL => {
-            make_calls(&WITH_DEFAULTS, false)?;
-            make_calls(&RECOMMENDED, true)
+            make_calls(&WITHOUT_CAP, false)?;
+            make_calls(&WITH_CAP, true)
         }
         [folder] if !folder.starts_with('-') => count(Path::new(folder)),
         _ => bail!("usage: work FOLDER"),
@@ -110,7 +107,7 @@ fn count(folder: &Path) -> anyhow::Result<()> {
     let placements = String::from_utf8(output.stdout)?;
     let mut table = Table::new();
     table.load_style(ASCII_MARKDOWN).set_header(["call", "instructions", "allocations", "placements"]);
-    for (at, (row, placements)) in WITH_DEFAULTS.iter().chain(&RECOMMENDED).zip(placements.lines()).enumerate() {
+    for (at, (row, placements)) in WITHOUT_CAP.iter().chain(&WITH_CAP).zip(placements.lines()).enumerate() {
         let profile = std::fs::read_to_string(folder.join(format!("profile.{}", at + 1)))?;
         let (instructions, allocations) = totals(&profile).context("a profile has no totals")?;
         ensure!(allocations > 0, "the profile has none of the allocator's functions");
@@ -139,9 +136,9 @@ fn totals(profile: &str) -> Option<(u64, u64)> {
 }
 
 /// Starts a node and makes the calls of some rows. Prints the average placements of each row.
-fn make_calls(rows: &[Row], is_recommended: bool) -> anyhow::Result<()> {
+fn make_calls(rows: &[Row], has_cap: bool) -> anyhow::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).build()?;
-    let served = runtime.block_on(start(is_recommended))?;
+    let served = runtime.block_on(start(has_cap))?;
     let usual = row("", 50, false, false);
     let warm_up: Vec<Bytes> = runtime.block_on(async { (0..WARM_UP_CALLS).map(|at| request(&usual, at)).collect() });
     runtime.block_on(call_each(&served, BUILD_SLATE, warm_up, WARM_UP_AT_ONCE))?;
@@ -167,14 +164,9 @@ fn make_calls(rows: &[Row], is_recommended: bool) -> anyhow::Result<()> {
 }
 
 /// Starts a node with the campaigns of the usual mix.
-async fn start(is_recommended: bool) -> anyhow::Result<Served> {
+async fn start(has_cap: bool) -> anyhow::Result<Served> {
     let served = Served::start().await;
-    if is_recommended {
-        let mut cluster = ClusterServiceClient::new(served.channel.clone());
-        let setup = cluster.get_setup(GetSetupRequest { currency: "EUR".into() }).await?.into_inner();
-        cluster.update_cluster_settings(setup.settings_change.context("nothing is recommended")?).await?;
-    }
-    let frequency_cap = if is_recommended { FREQUENCY_CAP } else { 0 };
+    let frequency_cap = Some(if has_cap { FREQUENCY_CAP } else { 0 });
     let import =
         move |spec| ImportCampaignsRequest { spec: Some(CampaignSpec { frequency_cap, ..spec }), ..Default::default() };
     let campaigns = mix(0).specs(now_ms() + FLIGHT_MS).into_iter().map(import);

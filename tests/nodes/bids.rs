@@ -102,7 +102,7 @@ async fn logged_probabilities_add_up_to_the_promotions() {
 async fn the_probabilities_of_an_album_add_up_to_the_room_in_its_cap() {
     let served = Served::start().await;
     let track_ids = PROMOTED.map(String::from).into();
-    served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: 1, ..spec("c") }).await;
+    served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: Some(1), ..spec("c") }).await;
     let mut feed = v1::feed_service_client::FeedServiceClient::new(served.channel.clone());
     let watch = v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 };
     let mut log = feed.watch_decisions(watch).await.expect("starts").into_inner();

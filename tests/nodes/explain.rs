@@ -71,7 +71,7 @@ const CASES: [(&str, Condition, Change); 18] = [
     ("floor", Condition::RelevanceFloor, |case| case.spec.relevance_floor = 5.0),
     ("relative-floor", Condition::RelevanceFloor, |case| case.spec.relative_floor = 2.0),
     ("disliked", Condition::TrackQuality, |case| case.report = (OutcomeKind::Skip, true)),
-    ("capped", Condition::FrequencyCap, |case| case.spec.frequency_cap = 1),
+    ("capped", Condition::FrequencyCap, |case| case.spec.frequency_cap = Some(1)),
     ("cheap", Condition::Price, |case| {
         case.spec.track_ids = vec!["track-little-traffic".into()];
         (case.spec.price_micros, case.request) = (1, None);

@@ -198,7 +198,7 @@ async fn a_campaign_lifts_nothing_while_its_money_is_reserved_or_billed() {
 #[tokio::test(start_paused = true)]
 async fn hold_outs_and_finished_plays_free_their_money_and_count_for_the_frequency_cap() {
     let served = Served::start().await;
-    served.create(v1::CampaignSpec { frequency_cap: 2, ..spec("a") }).await;
+    served.create(v1::CampaignSpec { frequency_cap: Some(2), ..spec("a") }).await;
     let quote = offer(&served, "a").await.quote;
     let held_out = place(&served, &quote, true).await;
     assert_eq!((held_out.hold_out, held_out.price_micros), (true, 0));

@@ -1,6 +1,8 @@
 //! Access tokens that are bound to owners, or that can only read.
 
 mod accounts;
+mod batches;
+mod defaults;
 mod edits;
 mod opt_ins;
 mod terms;
@@ -306,7 +308,6 @@ impl<'a> Caller<'a> {
             | PutTracks
             | RemoveTracks
             | AddOwner
-            | GetSetup
             | ListOwners
             | SetTerms
             | SetCreditLimit

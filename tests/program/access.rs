@@ -130,7 +130,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
         (_, Method::Reverse) => vec![Role::Reversal],
         (_, Method::LookUpListeners) => vec![Role::Privacy],
         (_, Method::SetFeedLimit) => vec![],
-        (_, Method::BookAdjustment | Method::GetSetup | Method::ListTokens | Method::RevokeToken)
+        (_, Method::BookAdjustment | Method::ListTokens | Method::RevokeToken)
         | (Some("andante.v1.OwnerService"), _) => vec![Role::Seller],
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
         (Some("andante.v1.ScoreService" | "andante.v1.SlateService"), _) => vec![Role::Score],

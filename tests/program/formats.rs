@@ -164,7 +164,7 @@ fn data_from_level_6_on_keeps_its_accounts_closed_months_stops_and_late_saves() 
         check_account(&cluster, text("closed_month"), level);
         check_closed_month(&cluster, text("closed_month"));
         check_paused_opt_in(&cluster, text("carrier"), text("closed_month"));
-        check(&cluster, "cluster settings", &json!({"displaced_share_limit": 0.4, "declined_setup": ["zones"]}));
+        check(&cluster, "cluster settings", &json!({"displaced_share_limit": 0.4}));
         let save = format!("outcome {} --kind save", text("punctual_token"));
         check(&cluster, &save, &json!({"results": [{"status": "DUPLICATE"}]}));
         check(&cluster, "report --campaign late", &json!({"total": {"saves": 1}}));

@@ -42,10 +42,9 @@ fn cluster_settings() -> String {
             Kind::CountOrNone(max) => format!("0 to {max}"),
             Kind::Switch => "true or false".to_owned(),
             Kind::Zones => "up to 64 zones".to_owned(),
-            Kind::SetupItems => "[items of the set-up](../operate/install.md#finish-the-set-up)".to_owned(),
             Kind::Currency => "an ISO 4217 code".to_owned(),
         };
-        let default = setting.get(&ClusterSettings::default());
+        let default = setting.get(&ClusterSettings::default().with_safe_defaults());
         format!("| `{}` | {default} | {range} | {}. |\n", setting.name, setting.meaning)
     });
     rows.fold("| setting | default | range | meaning |\n|---|---|---|---|\n".to_owned(), |table, row| table + &row)
@@ -190,16 +189,8 @@ fn eight_alerts_cover_every_finding_that_needs_action() {
     use finding::Kind::*;
     assert!(alerts(RECOMMENDED_ALERTS).len() <= 8);
     // Only the command line can find a node of another cluster.
-    let notes = [
-        OtherCluster,
-        AuthorityReplacement,
-        TwoNodes,
-        UpgradeHeld,
-        NoListenerCostLimit,
-        ZoneSurvived,
-        Uneven,
-        BalancerWaits,
-    ];
+    let notes =
+        [OtherCluster, AuthorityReplacement, TwoNodes, UpgradeHeld, OlderDefaults, ZoneSurvived, Uneven, BalancerWaits];
     let watched: BTreeSet<&str> = RECOMMENDED_ALERTS.split(['"', '|']).collect();
     for kind in finding::Kind::ALL {
         let name = kind.name();

@@ -12,8 +12,6 @@ pub(crate) async fn run(address: &str) {
     let client = Client::production(ClientConfig::new([address])).unwrap().with_deadlines(Deadlines::each(MINUTE));
     report_patiently(&client).await;
     keep_an_account(&client).await;
-    let setup = client.get_setup(v1::GetSetupRequest::default()).await.unwrap();
-    assert!(setup.items.iter().any(|item| item.name == "currency" && !item.declined));
 }
 
 /// Pacing may pass over a request, so a ranker cannot count on any single one.

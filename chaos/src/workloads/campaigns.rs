@@ -107,7 +107,7 @@ pub fn spec(client: &Client, name: &str, deliveries: u64) -> v1::CampaignSpec {
     v1::CampaignSpec {
         daily_cap_micros: if has_daily_cap { DAILY_CAP_MICROS } else { 0 },
         time_zone: if has_daily_cap { TIME_ZONE.0.to_owned() } else { String::new() },
-        frequency_cap,
+        frequency_cap: Some(frequency_cap),
         frequency_window_ms,
         name: name.to_owned(),
         owner: OWNER.to_owned(),

@@ -1,7 +1,8 @@
-//! The first client prepares the cluster before anyone books. It restores the plan's backup, and then applies the set-up
-//! that the product itself recommends. Only the hold time and the late window are shortened to fit into a run.
+//! The first client prepares the cluster before anyone books. It restores the plan's backup, and names the currency. It also
+//! imports a register and sets the strictest default terms, so that rights and credit apply to every owner.
 
 use andante_api::v1::{self, OwnerTerms};
+use andante_base::settings::{ClusterSettings, FREQUENCY_CAP};
 
 use super::{
     bookings,
@@ -32,7 +33,7 @@ async fn set_up(caller: &Caller<'_>) -> Checked {
     let load = &caller.client.plan.load;
     let stored = caller.get(&v1::PutTracksRequest { tracks: register(caller.client), dry_run: false }).await?;
     equal("the refused tracks of the register", &stored.failures.len(), &0)?;
-    caller.expect("whether the recommended changes are made", true, async || apply_recommended(caller).await).await?;
+    set_defaults(caller).await?;
     for owner in [campaigns::OWNER, scarce::BUYER] {
         let reference = "prepayment".to_owned();
         caller
@@ -71,18 +72,21 @@ async fn set_up(caller: &Caller<'_>) -> Checked {
     caller.expect("the refused tracks of the opt-in", Ok(0), refused).await
 }
 
-/// Makes the changes that a node recommends, and returns whether there were none. A repeated change has a stale etag, so
-/// only the next round shows what was done.
-async fn apply_recommended(caller: &Caller<'_>) -> Checked<bool> {
-    let setup = caller.get(&v1::GetSetupRequest { currency: "EUR".into() }).await?;
-    if let Some(change) = &setup.settings_change {
-        let _ = caller.ask(change).await;
-    }
-    if let Some(change) = &setup.terms_change {
-        let _ = caller.ask(change).await;
-    }
-    let lacks_register = setup.items.iter().any(|item| item.name == "own-tracks");
-    Ok(setup.settings_change.is_none() && setup.terms_change.is_none() && !lacks_register)
+/// A cluster that begins at the previous feature level, or with a backup, lacks the defaults of a new one.
+async fn set_defaults(caller: &Caller<'_>) -> Checked {
+    let safe = ClusterSettings::default().with_safe_defaults();
+    let settings = Some(v1::ClusterSettings { currency: "EUR".into(), ..safe.into() });
+    let mut request = v1::UpdateClusterSettingsRequest { settings, ..Default::default() };
+    request.update_mask.get_or_insert_default().paths =
+        ["currency", "listener_cost_limit", "late_window_ms"].map(str::to_owned).into();
+    caller.get(&request).await?;
+    let terms = Some(OwnerTerms {
+        credit_limit_micros: Some(0),
+        own_tracks_only: Some(true),
+        max_frequency_cap: Some(FREQUENCY_CAP),
+        ..Default::default()
+    });
+    caller.get(&v1::SetTermsRequest { terms, ..Default::default() }).await.map(drop)
 }
 
 /// The tracks of all workloads, with their owners.

@@ -71,7 +71,6 @@ rpcs! {
     GetReport(GetReportRequest) -> GetReportResponse;
     GetSelection(GetSelectionRequest) -> GetSelectionResponse;
     GetServerInfo(GetServerInfoRequest) -> GetServerInfoResponse;
-    GetSetup(GetSetupRequest) -> GetSetupResponse;
     GetTracks(GetTracksRequest) -> GetTracksResponse;
     ImportCampaigns(ImportCampaignsRequest) -> ImportCampaignsResponse;
     ListBlockedTracks(ListBlockedTracksRequest) -> ListBlockedTracksResponse;

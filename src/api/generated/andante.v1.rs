@@ -1560,7 +1560,8 @@ pub struct ReportSummary {
     #[prost(message, optional, tag = "4")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub total: ::core::option::Option<ReportFigures>,
-    /// Whether the money of the period can no longer change, not even by late billings or credits.
+    /// Whether the money of the period can no longer change, not even by late billings or credits. A whole month is not final
+    /// while the cluster has no currency.
     #[prost(bool, tag = "5")]
     pub is_final: bool,
     /// From when on the money of the period is expected to be final, in UTC milliseconds. An outage can delay that.
@@ -1946,9 +1947,11 @@ pub struct CampaignSpec {
     /// The highest promotion score that the campaign may give a track, at most 10. 0 means 1.
     #[prost(double, tag = "15")]
     pub boost_cap: f64,
-    /// The most placements that one listener gets within the frequency window, up to 1,000. 0 means no limit.
-    #[prost(uint32, tag = "16")]
-    pub frequency_cap: u32,
+    /// The most placements that one listener gets within the frequency window, up to 1,000. 0 means no limit. If it is not
+    /// set, a new campaign gets the cluster's setting `frequency_cap`, an import keeps the campaign's cap, and an update that
+    /// names the field removes the cap.
+    #[prost(uint32, optional, tag = "16")]
+    pub frequency_cap: ::core::option::Option<u32>,
     /// The period that the frequency cap applies to, in milliseconds, from 60,000 to 604,800,000 (a week). If there is a
     /// cap, 0 means 86,400,000 (a day).
     #[prost(uint64, tag = "17")]
@@ -2333,6 +2336,10 @@ pub struct UpdateCampaignRequest {
     /// set this field.
     #[prost(uint64, optional, tag = "6")]
     pub accepted_loss_micros: ::core::option::Option<u64>,
+    /// An optional id of up to 64 bytes that the updates of one bulk change share. A node then reserves and counts an owner's
+    /// credit once for many of them. Credit that becomes free during the batch may be noticed up to 30 seconds later.
+    #[prost(string, tag = "7")]
+    pub batch_id: ::prost::alloc::string::String,
 }
 /// The version of a campaign that a file was exported from. With it, only the edits in the file are applied. A setting
 /// that has changed in the cluster since then keeps its new value. If the file has changed that setting too, the write
@@ -5744,1337 +5751,6 @@ impl StepState {
         }
     }
 }
-/// What a token that is bound to an owner may choose. A field that an owner's terms leave unset has the value of the
-/// default terms. If it is unset there too, it has the standard value that its comment names.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
-pub struct OwnerTerms {
-    /// The lowest price in micros. It is also the price of a campaign that names none. The standard is 10,000.
-    #[prost(uint64, optional, tag = "1")]
-    pub min_price_micros: ::core::option::Option<u64>,
-    /// The highest price in micros. The standard is 0, which means no limit.
-    #[prost(uint64, optional, tag = "2")]
-    pub max_price_micros: ::core::option::Option<u64>,
-    /// What the owner pays for. The standard is STREAM.
-    #[prost(enumeration = "BillableKind", tag = "3")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<BillableKind, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<BillableKind, _>"
-        )
-    )]
-    #[cfg_attr(
-        feature = "serde",
-        serde(skip_serializing_if = "crate::json::is_unspecified")
-    )]
-    pub billable: i32,
-    /// The minimum stream length of every campaign. The standard is 30 seconds.
-    #[prost(uint64, optional, tag = "4")]
-    pub min_stream_ms: ::core::option::Option<u64>,
-    /// The hold time of every campaign. The standard is 45 minutes.
-    #[prost(uint64, optional, tag = "5")]
-    pub hold_ms: ::core::option::Option<u64>,
-    /// The late window of every campaign. The standard is the cluster's setting `late_window_ms`.
-    #[prost(uint64, optional, tag = "6")]
-    pub late_window_ms: ::core::option::Option<u64>,
-    /// The highest boost cap. The standard is 1.
-    #[prost(double, optional, tag = "7")]
-    pub max_boost_cap: ::core::option::Option<f64>,
-    /// The lowest relevance floor. The standard is 0.
-    #[prost(double, optional, tag = "8")]
-    pub min_relevance_floor: ::core::option::Option<f64>,
-    /// The lowest relative floor. The standard is 0.
-    #[prost(double, optional, tag = "9")]
-    pub min_relative_floor: ::core::option::Option<f64>,
-    /// The highest frequency cap. The standard is 0, which means that campaigns need no frequency cap.
-    #[prost(uint32, optional, tag = "10")]
-    pub max_frequency_cap: ::core::option::Option<u32>,
-    /// The shortest frequency window, if campaigns need a frequency cap. The standard is 1 day.
-    #[prost(uint64, optional, tag = "11")]
-    pub min_frequency_window_ms: ::core::option::Option<u64>,
-    /// Whether campaigns may have a goal in plays, which costs nothing. The standard is false.
-    #[prost(bool, optional, tag = "12")]
-    pub allows_goals: ::core::option::Option<bool>,
-    /// The most campaigns that the owner may have, including ended ones. 0 means no limit. The standard is 500.
-    #[prost(uint64, optional, tag = "13")]
-    pub max_campaigns: ::core::option::Option<u64>,
-    /// Whether the owner may promote only its own eligible tracks, as the track register lists them. This term binds every
-    /// caller, and also bars tracks in existing campaigns. The standard is false.
-    #[prost(bool, optional, tag = "14")]
-    pub own_tracks_only: ::core::option::Option<bool>,
-    /// The most tracks that the owner may opt in, up to 1,000,000. Opt-ins cost nothing, so the standard is 0.
-    #[prost(uint64, optional, tag = "15")]
-    pub max_opt_in_tracks: ::core::option::Option<u64>,
-    /// The credit limit, in micros. The owner's debts and bookings may exceed its payments by this amount. The standard
-    /// value is -1, which means no limit. The limit binds every caller, but stops no campaign that is already booked.
-    ///
-    /// The limit stays as it is if a request leaves this field unset and its `update_mask` does not name it. It also stays
-    /// if the owner's terms are removed. It needs feature level 6.
-    #[prost(int64, optional, tag = "16")]
-    pub credit_limit_micros: ::core::option::Option<i64>,
-}
-/// An owner's terms and credit.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Owner {
-    /// The owner's name in its normal form.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// The terms in force. Every field is set, except for the credit limit of an owner that has none. The terms are unset
-    /// if there are neither default terms nor own terms.
-    #[prost(message, optional, tag = "2")]
-    pub terms: ::core::option::Option<OwnerTerms>,
-    /// The terms that were set for this owner alone, if any.
-    #[prost(message, optional, tag = "3")]
-    pub own_terms: ::core::option::Option<OwnerTerms>,
-    /// The most that the owner may have booked, in micros. It includes the payments. Unset means no limit.
-    #[prost(uint64, optional, tag = "4")]
-    pub credit_limit_micros: ::core::option::Option<u64>,
-    /// Whether the owner is suspended.
-    #[prost(bool, tag = "5")]
-    pub suspended: bool,
-    /// Why it is suspended. This is empty for an access token that is bound to owners.
-    #[prost(string, tag = "6")]
-    pub suspension_reason: ::prost::alloc::string::String,
-    /// The version of `own_terms`. Pass it as the `etag` of SetTerms.
-    #[prost(string, tag = "7")]
-    pub terms_etag: ::prost::alloc::string::String,
-    /// The sum of its payments, in micros. It needs feature level 6.
-    #[prost(int64, tag = "8")]
-    pub paid_micros: i64,
-    /// The last day of its latest closed month, such as `2027-03-31`. Its statements are final up to that day. It is empty
-    /// if no month is closed.
-    #[prost(string, tag = "9")]
-    pub last_closed_day: ::prost::alloc::string::String,
-    /// The credit limit without the payments, in micros. Unset means no limit. Before feature level 6, it includes them.
-    #[prost(int64, optional, tag = "10")]
-    pub limit_micros: ::core::option::Option<i64>,
-}
-/// How much of its limits an owner uses. Its `limit_micros`, less `balance_micros`, `uninvoiced_micros`,
-/// `open_budgets_micros` and `offset_micros`, is its `free_credit_micros`.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OwnerUsage {
-    /// The number of its campaigns, including ended ones.
-    #[prost(uint64, tag = "1")]
-    pub campaigns: u64,
-    /// What its campaigns can still spend, in micros. If the owner has a credit limit, this includes its billed plays and
-    /// its adjustments.
-    #[prost(uint64, tag = "2")]
-    pub booked_micros: u64,
-    /// What it can still book, in micros. It is negative if the owner is above its limit, and unset without a limit.
-    #[prost(int64, optional, tag = "3")]
-    pub free_credit_micros: ::core::option::Option<i64>,
-    /// The balance of its journal, which is negative if it has paid in advance. Programs before version 0.7 send neither
-    /// this field nor the later ones.
-    #[prost(int64, optional, tag = "4")]
-    pub balance_micros: ::core::option::Option<i64>,
-    /// The price of its plays in the months that are not closed.
-    #[prost(int64, tag = "5")]
-    pub uninvoiced_micros: i64,
-    /// The unspent budgets of its running campaigns, plus what the placements of its other campaigns may still bill.
-    #[prost(uint64, tag = "6")]
-    pub open_budgets_micros: u64,
-    /// The payments that SetCreditLimit has cancelled, less the debts that it has left outside the limit.
-    #[prost(int64, tag = "7")]
-    pub offset_micros: i64,
-}
-/// The request of GetOwner.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetOwnerRequest {
-    /// Required. The owner.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// Whether to count the owner's campaigns and money, which costs as much as a report.
-    #[prost(bool, tag = "2")]
-    pub with_usage: bool,
-}
-/// The response of GetOwner.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetOwnerResponse {
-    /// The owner.
-    #[prost(message, optional, tag = "1")]
-    pub owner: ::core::option::Option<Owner>,
-    /// Set only if the request has `with_usage`.
-    #[prost(message, optional, tag = "2")]
-    pub usage: ::core::option::Option<OwnerUsage>,
-    /// The times in which changes of the account may be missing. Set only if the request has `with_usage`.
-    #[prost(message, repeated, tag = "3")]
-    pub missing_times: ::prost::alloc::vec::Vec<MissingTime>,
-}
-/// A time whose changes a restore or a forced recovery may have lost, or the time before the owner had an account.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct MissingTime {
-    /// The data is complete up to this time, in UTC milliseconds. It is 0 for the time before the account, which comes last.
-    #[prost(uint64, tag = "1")]
-    pub from_ms: u64,
-    /// The time of the restore or the recovery, or the beginning of the account.
-    #[prost(uint64, tag = "2")]
-    pub until_ms: u64,
-}
-/// The request of ListOwners.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListOwnersRequest {
-    /// The most owners in the response, up to 1,000. 0 means all of them, which fails if they do not fit into a message.
-    #[prost(uint32, tag = "1")]
-    pub page_size: u32,
-    /// The `next_page_token` of the previous response.
-    #[prost(string, tag = "2")]
-    pub page_token: ::prost::alloc::string::String,
-    /// Whether to include the owners that only have a campaign, a closed month, an access token or a group of the sign-on.
-    #[prost(bool, tag = "3")]
-    pub all_known: bool,
-    /// If this is set, only names that contain this text are listed. Capital letters and accents do not matter.
-    #[prost(string, tag = "4")]
-    pub search: ::prost::alloc::string::String,
-    /// Whether to count the usage of the owners that have a credit limit. `page_size` must then be from 1 to 100.
-    #[prost(bool, tag = "5")]
-    pub with_usage: bool,
-}
-/// The response of ListOwners.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListOwnersResponse {
-    /// The default terms, as an owner without a name.
-    #[prost(message, optional, tag = "1")]
-    pub defaults: ::core::option::Option<Owner>,
-    /// The owners, sorted by name.
-    #[prost(message, repeated, tag = "2")]
-    pub owners: ::prost::alloc::vec::Vec<Owner>,
-    /// It is empty on the last page.
-    #[prost(string, tag = "3")]
-    pub next_page_token: ::prost::alloc::string::String,
-    /// The usage of each listed owner with a credit limit, by its name, if the request has `with_usage`.
-    #[prost(btree_map = "string, message", tag = "4")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")
-    )]
-    pub usages: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        OwnerUsage,
-    >,
-    /// The balance of each listed owner, by its name, if the request has `all_known`. The map is empty before feature level 6,
-    /// and while a shard does not answer.
-    #[prost(btree_map = "string, int64", tag = "5")]
-    pub balances_micros: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        i64,
-    >,
-}
-/// The request of AddOwner.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct AddOwnerRequest {
-    /// Required. The owner.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// The owner's own terms. An empty message sets terms whose values are all inherited. If it is unset, the terms stay as
-    /// they are, so that the call only creates an access token.
-    #[prost(message, optional, tag = "2")]
-    pub terms: ::core::option::Option<OwnerTerms>,
-    /// How long the access token is valid, in milliseconds. The minimum is one minute. 0 means until it is revoked.
-    #[prost(uint64, tag = "3")]
-    pub ttl_ms: u64,
-    /// No second access token is created for an owner while the one with the same id exists. The empty id counts too.
-    #[prost(string, tag = "4")]
-    pub request_id: ::prost::alloc::string::String,
-    /// If true, the call changes nothing.
-    #[prost(bool, tag = "5")]
-    pub dry_run: bool,
-}
-/// The response of AddOwner.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-#[prost(skip_debug)]
-pub struct AddOwnerResponse {
-    /// The owner with its new terms.
-    #[prost(message, optional, tag = "1")]
-    pub owner: ::core::option::Option<Owner>,
-    /// The secret of the access token. It cannot be shown again, and is empty in a dry run or a repeated call.
-    #[prost(string, tag = "2")]
-    pub token: ::prost::alloc::string::String,
-    /// The access token without its secret. In a dry run, it is set only if the token exists.
-    #[prost(message, optional, tag = "3")]
-    pub access_token: ::core::option::Option<AccessToken>,
-    /// Whether an earlier call has created the access token.
-    #[prost(bool, tag = "4")]
-    pub repeated: bool,
-    /// What the caller should know, such as that the name nearly matches that of a known owner.
-    #[prost(string, repeated, tag = "5")]
-    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// The request of SetTerms.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetTermsRequest {
-    /// The owner. Empty means the default terms.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// The new terms. An empty message sets terms whose values are all inherited. If it is unset, the terms are removed.
-    #[prost(message, optional, tag = "2")]
-    pub terms: ::core::option::Option<OwnerTerms>,
-    /// If true, the call changes nothing.
-    #[prost(bool, tag = "3")]
-    pub dry_run: bool,
-    /// If this is set, only these fields of `terms` change, so that concurrent changes of other terms are kept.
-    #[prost(message, optional, tag = "4")]
-    pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
-    /// If this is set and differs from the owner's `terms_etag`, the call changes nothing and fails as a conflict.
-    #[prost(string, tag = "5")]
-    pub etag: ::prost::alloc::string::String,
-}
-/// The response of SetTerms.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetTermsResponse {
-    /// The owner with its new terms. For the default terms, it has no name.
-    #[prost(message, optional, tag = "1")]
-    pub owner: ::core::option::Option<Owner>,
-    /// The first 1,000 campaigns that can still deliver and do not fit their terms, sorted by name. For the default terms,
-    /// the campaigns of all owners that an access token or a group of the called node's sign-on is bound to are checked.
-    #[prost(message, repeated, tag = "2")]
-    pub misfits: ::prost::alloc::vec::Vec<MisfitCampaign>,
-    /// The number of all such campaigns.
-    #[prost(uint64, tag = "3")]
-    pub misfit_count: u64,
-    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
-    #[prost(string, repeated, tag = "4")]
-    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// A campaign that does not fit its owner's terms.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct MisfitCampaign {
-    /// The name of the campaign.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// Its owner.
-    #[prost(string, tag = "2")]
-    pub owner: ::prost::alloc::string::String,
-    /// The settings that do not fit.
-    #[prost(message, repeated, tag = "3")]
-    pub violations: ::prost::alloc::vec::Vec<InvalidField>,
-}
-/// The request of SetCreditLimit.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetCreditLimitRequest {
-    /// Required. The owner.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// The new limit in micros. It replaces the old one together with its payments. Unset removes the limit.
-    #[prost(uint64, optional, tag = "2")]
-    pub credit_limit_micros: ::core::option::Option<u64>,
-}
-/// The response of SetCreditLimit.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetCreditLimitResponse {
-    /// The owner afterwards.
-    #[prost(message, optional, tag = "1")]
-    pub owner: ::core::option::Option<Owner>,
-    /// The payments that no longer add to the owner's credit because of this call, in micros.
-    #[prost(uint64, tag = "2")]
-    pub cancelled_payments_micros: u64,
-    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
-    #[prost(string, repeated, tag = "3")]
-    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// The request of RecordPayment.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RecordPaymentRequest {
-    /// Required. The owner. Before feature level 6, it must have a credit limit.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// Required. The amount in micros.
-    #[prost(uint64, tag = "2")]
-    pub amount_micros: u64,
-    /// Required. What identifies the payment, such as the bank's transaction id, in up to 200 bytes.
-    #[prost(string, tag = "3")]
-    pub reference: ::prost::alloc::string::String,
-    /// If true, `amount_micros` replaces the amount of the earlier payment with this reference, and 0 cancels that payment.
-    /// It needs feature level 6.
-    #[prost(bool, tag = "4")]
-    pub corrects: bool,
-}
-/// The response of RecordPayment.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RecordPaymentResponse {
-    /// The owner afterwards.
-    #[prost(message, optional, tag = "1")]
-    pub owner: ::core::option::Option<Owner>,
-    /// Whether this payment had been recorded before, so that nothing changed.
-    #[prost(bool, tag = "2")]
-    pub repeated: bool,
-    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
-    #[prost(string, repeated, tag = "3")]
-    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-/// The request of SetSuspension.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetSuspensionRequest {
-    /// Required. The owner.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// Whether the owner is suspended from now on.
-    #[prost(bool, tag = "2")]
-    pub suspended: bool,
-    /// Why it is suspended, in up to 200 bytes. A suspension needs a reason. The owner cannot read it.
-    #[prost(string, tag = "3")]
-    pub reason: ::prost::alloc::string::String,
-}
-/// The response of SetSuspension.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetSuspensionResponse {
-    /// The owner afterwards.
-    #[prost(message, optional, tag = "1")]
-    pub owner: ::core::option::Option<Owner>,
-}
-/// The request of ListJournal.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListJournalRequest {
-    /// The owner. Empty means the default terms.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// The most entries in the response, up to 1,000. 0 means 1,000.
-    #[prost(uint32, tag = "2")]
-    pub page_size: u32,
-    /// The `next_page_token` of the previous response.
-    #[prost(string, tag = "3")]
-    pub page_token: ::prost::alloc::string::String,
-}
-/// The response of ListJournal.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListJournalResponse {
-    /// The entries, oldest first.
-    #[prost(message, repeated, tag = "1")]
-    pub entries: ::prost::alloc::vec::Vec<JournalEntry>,
-    /// It is empty on the last page.
-    #[prost(string, tag = "2")]
-    pub next_page_token: ::prost::alloc::string::String,
-    /// The times in which entries may be missing.
-    #[prost(message, repeated, tag = "3")]
-    pub missing_times: ::prost::alloc::vec::Vec<MissingTime>,
-}
-/// An entry in an owner's journal.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct JournalEntry {
-    /// The reference of a payment, the id of an adjustment, a month such as `2027-03`, or an id that the cluster has made.
-    #[prost(string, tag = "1")]
-    pub id: ::prost::alloc::string::String,
-    /// What happened: `terms`, `credit_limit`, `payment`, `correction`, `adjustment`, `suspended`, `reinstated`,
-    /// `month_closed`, `rounding`, `month_reopened`, `migrated` or `migrated_payment`.
-    #[prost(string, tag = "2")]
-    pub event: ::prost::alloc::string::String,
-    /// When it was recorded, in UTC milliseconds.
-    #[prost(uint64, tag = "3")]
-    pub at_ms: u64,
-    /// The name of the caller's access token. It is empty for the cluster's own entries, and without authentication.
-    #[prost(string, tag = "4")]
-    pub author: ::prost::alloc::string::String,
-    /// The operator's reason. It is empty for an access token that is bound to owners.
-    #[prost(string, tag = "5")]
-    pub reason: ::prost::alloc::string::String,
-    /// The amount that the entry adds to the owner's debt, in micros. A payment is negative. The amount of a closed month
-    /// covers only its plays, because adjustments and the rounding have entries of their own.
-    #[prost(int64, tag = "6")]
-    pub amount_micros: i64,
-    /// The sum of the amounts up to this entry.
-    #[prost(int64, tag = "7")]
-    pub balance_micros: i64,
-    /// The values that it changed.
-    #[prost(message, repeated, tag = "8")]
-    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
-}
-/// Generated client implementations.
-pub mod owner_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
-    #[derive(Debug, Clone)]
-    pub struct OwnerServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl<T> OwnerServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> OwnerServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            OwnerServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Returns an owner's terms and credit. Every name has an answer, even one that was never used.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn get_owner(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetOwnerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetOwnerResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/GetOwner",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "GetOwner"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call
-        /// fails with IMPOSSIBLE if the owner already has other terms of its own. It needs feature level 6.
-        ///
-        /// Safe to repeat with the same `request_id`, but only the first response has the token's secret.
-        pub async fn add_owner(
-            &mut self,
-            request: impl tonic::IntoRequest<super::AddOwnerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AddOwnerResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/AddOwner",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "AddOwner"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Lists the default terms, and the owners that have terms of their own, a credit limit, payments or a suspension.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn list_owners(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListOwnersRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListOwnersResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/ListOwners",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "ListOwners"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Changes or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
-        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
-        /// Opt-ins get the terms of one owner at once, and new default terms soon after the call.
-        ///
-        /// Safe to repeat.
-        pub async fn set_terms(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetTermsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetTermsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/SetTerms",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetTerms"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
-        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
-        /// `credit_limit_micros` instead.
-        ///
-        /// Safe to repeat, unless a payment was recorded in between.
-        pub async fn set_credit_limit(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetCreditLimitRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetCreditLimitResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/SetCreditLimit",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetCreditLimit"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Records or corrects a payment, which adds to the owner's credit.
-        ///
-        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
-        pub async fn record_payment(
-            &mut self,
-            request: impl tonic::IntoRequest<super::RecordPaymentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RecordPaymentResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/RecordPayment",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "RecordPayment"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
-        /// bound to it cannot create, update or resume campaigns. Tokens that were already issued can still be billed.
-        ///
-        /// Safe to repeat.
-        pub async fn set_suspension(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetSuspensionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetSuspensionResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/SetSuspension",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetSuspension"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn list_journal(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListJournalRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListJournalResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/ListJournal",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "ListJournal"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-    }
-}
-/// Generated server implementations.
-pub mod owner_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with OwnerServiceServer.
-    #[async_trait]
-    pub trait OwnerService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns an owner's terms and credit. Every name has an answer, even one that was never used.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn get_owner(
-            &self,
-            request: tonic::Request<super::GetOwnerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetOwnerResponse>,
-            tonic::Status,
-        >;
-        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call
-        /// fails with IMPOSSIBLE if the owner already has other terms of its own. It needs feature level 6.
-        ///
-        /// Safe to repeat with the same `request_id`, but only the first response has the token's secret.
-        async fn add_owner(
-            &self,
-            request: tonic::Request<super::AddOwnerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::AddOwnerResponse>,
-            tonic::Status,
-        >;
-        /// Lists the default terms, and the owners that have terms of their own, a credit limit, payments or a suspension.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn list_owners(
-            &self,
-            request: tonic::Request<super::ListOwnersRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListOwnersResponse>,
-            tonic::Status,
-        >;
-        /// Changes or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
-        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
-        /// Opt-ins get the terms of one owner at once, and new default terms soon after the call.
-        ///
-        /// Safe to repeat.
-        async fn set_terms(
-            &self,
-            request: tonic::Request<super::SetTermsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetTermsResponse>,
-            tonic::Status,
-        >;
-        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
-        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
-        /// `credit_limit_micros` instead.
-        ///
-        /// Safe to repeat, unless a payment was recorded in between.
-        async fn set_credit_limit(
-            &self,
-            request: tonic::Request<super::SetCreditLimitRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetCreditLimitResponse>,
-            tonic::Status,
-        >;
-        /// Records or corrects a payment, which adds to the owner's credit.
-        ///
-        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
-        async fn record_payment(
-            &self,
-            request: tonic::Request<super::RecordPaymentRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RecordPaymentResponse>,
-            tonic::Status,
-        >;
-        /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
-        /// bound to it cannot create, update or resume campaigns. Tokens that were already issued can still be billed.
-        ///
-        /// Safe to repeat.
-        async fn set_suspension(
-            &self,
-            request: tonic::Request<super::SetSuspensionRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetSuspensionResponse>,
-            tonic::Status,
-        >;
-        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn list_journal(
-            &self,
-            request: tonic::Request<super::ListJournalRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListJournalResponse>,
-            tonic::Status,
-        >;
-    }
-    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
-    #[derive(Debug)]
-    pub struct OwnerServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> OwnerServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for OwnerServiceServer<T>
-    where
-        T: OwnerService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/andante.v1.OwnerService/GetOwner" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetOwnerSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::GetOwnerRequest>
-                    for GetOwnerSvc<T> {
-                        type Response = super::GetOwnerResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetOwnerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::get_owner(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetOwnerSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.OwnerService/AddOwner" => {
-                    #[allow(non_camel_case_types)]
-                    struct AddOwnerSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::AddOwnerRequest>
-                    for AddOwnerSvc<T> {
-                        type Response = super::AddOwnerResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::AddOwnerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::add_owner(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AddOwnerSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.OwnerService/ListOwners" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListOwnersSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::ListOwnersRequest>
-                    for ListOwnersSvc<T> {
-                        type Response = super::ListOwnersResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListOwnersRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::list_owners(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListOwnersSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.OwnerService/SetTerms" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetTermsSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::SetTermsRequest>
-                    for SetTermsSvc<T> {
-                        type Response = super::SetTermsResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetTermsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::set_terms(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetTermsSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.OwnerService/SetCreditLimit" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetCreditLimitSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::SetCreditLimitRequest>
-                    for SetCreditLimitSvc<T> {
-                        type Response = super::SetCreditLimitResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetCreditLimitRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::set_credit_limit(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetCreditLimitSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.OwnerService/RecordPayment" => {
-                    #[allow(non_camel_case_types)]
-                    struct RecordPaymentSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::RecordPaymentRequest>
-                    for RecordPaymentSvc<T> {
-                        type Response = super::RecordPaymentResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RecordPaymentRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::record_payment(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RecordPaymentSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.OwnerService/SetSuspension" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetSuspensionSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::SetSuspensionRequest>
-                    for SetSuspensionSvc<T> {
-                        type Response = super::SetSuspensionResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetSuspensionRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::set_suspension(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetSuspensionSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.OwnerService/ListJournal" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListJournalSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::ListJournalRequest>
-                    for ListJournalSvc<T> {
-                        type Response = super::ListJournalResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListJournalRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::list_journal(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListJournalSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for OwnerServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "andante.v1.OwnerService";
-    impl<T> tonic::server::NamedService for OwnerServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
 /// The request of GetClusterStatus.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetClusterStatusRequest {
@@ -7140,9 +5816,6 @@ pub struct GetClusterStatusResponse {
     /// What the loss of each zone would stop, in the order of the zones' names. Empty if the nodes have no zones.
     #[prost(message, repeated, tag = "14")]
     pub zones: ::prost::alloc::vec::Vec<ZoneStatus>,
-    /// The number of items that GetSetup lists and that were not declined. They do not affect `health`.
-    #[prost(uint32, tag = "15")]
-    pub open_setup_items: u32,
     /// The budgets of all scheduled and running campaigns, in micros. It lacks the shards whose leader did not answer or runs
     /// a program below feature level 7.
     #[prost(uint64, tag = "16")]
@@ -7528,13 +6201,13 @@ pub struct ClusterSettings {
     /// change needs feature level 4.
     #[prost(string, tag = "7")]
     pub currency: ::prost::alloc::string::String,
-    /// The late window of campaigns that do not set their own, in milliseconds, up to 3,024,000,000 (35 days). The default
-    /// is 0. A change does not affect existing campaigns. A value above 0 needs feature level 4.
+    /// The late window of campaigns that do not set their own, in milliseconds, up to 3,024,000,000 (35 days). A new
+    /// cluster has 7 days. A change does not affect existing campaigns. A value above 0 needs feature level 4.
     #[prost(uint64, tag = "8")]
     pub late_window_ms: u64,
     /// The highest listener cost of each surface, above 0 and at most 1, or 0 for no limit. Listener cost is the share of a
     /// slate's summed relevance that promotion gives up, averaged over slates. The limit applies to requests with
-    /// `slate_length` or `cutoff`. This setting and the following ones need feature level 5.
+    /// `slate_length` or `cutoff`. A new cluster has 0.01. This setting and the following ones need feature level 5.
     #[prost(double, tag = "9")]
     pub listener_cost_limit: f64,
     /// Limits for up to 1,024 surfaces, which replace `listener_cost_limit` there. Each is above 0 and at most 1.
@@ -7562,9 +6235,14 @@ pub struct ClusterSettings {
     /// cost, above 0 and at most 1. In an update, not set means 0.25.
     #[prost(double, optional, tag = "15")]
     pub displaced_share_limit: ::core::option::Option<f64>,
-    /// The names of the items of GetSetup that an operator has declined on purpose. It needs feature level 6.
-    #[prost(string, repeated, tag = "16")]
-    pub declined_setup: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The frequency cap of new campaigns that do not set their own, up to 1,000, or 0 for none. It is also the standard of the
+    /// term `max_frequency_cap`. A new cluster has 3. This setting and the next one need feature level 9.
+    #[prost(uint64, tag = "17")]
+    pub frequency_cap: u64,
+    /// Whether an owner with an access token or a sign-on group always has terms, and begins with a credit limit of 0. An owner
+    /// with terms of its own then cannot promote a track that the register gives to another owner. A new cluster has true.
+    #[prost(bool, tag = "18")]
+    pub restrict_labels: bool,
 }
 /// The request of GetClusterSettings.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7605,49 +6283,6 @@ pub struct UpdateClusterSettingsResponse {
     /// The etag of the new settings.
     #[prost(string, tag = "2")]
     pub etag: ::prost::alloc::string::String,
-}
-/// The request of GetSetup.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetSetupRequest {
-    /// The currency to recommend if the cluster has none, such as `EUR`.
-    #[prost(string, tag = "1")]
-    pub currency: ::prost::alloc::string::String,
-}
-/// The response of GetSetup.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetSetupResponse {
-    /// What is not set up, including the declined items.
-    #[prost(message, repeated, tag = "1")]
-    pub items: ::prost::alloc::vec::Vec<SetupItem>,
-    /// The recommended change of the cluster's settings, if there is one.
-    #[prost(message, optional, tag = "2")]
-    pub settings_change: ::core::option::Option<UpdateClusterSettingsRequest>,
-    /// The recommended change of the default terms, if there is one.
-    #[prost(message, optional, tag = "3")]
-    pub terms_change: ::core::option::Option<SetTermsRequest>,
-}
-/// One thing that is not set up.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetupItem {
-    /// Its name, such as `credit-limit`.
-    #[prost(string, tag = "1")]
-    pub name: ::prost::alloc::string::String,
-    /// What can happen without it, in sentences.
-    #[prost(string, tag = "2")]
-    pub risk: ::prost::alloc::string::String,
-    /// What to do, and what that changes, in sentences.
-    #[prost(string, tag = "3")]
-    pub remedy: ::prost::alloc::string::String,
-    /// The command that does it. It is empty if no command helps.
-    #[prost(string, tag = "4")]
-    pub command: ::prost::alloc::string::String,
-    /// Whether the recommended changes of the response include the remedy.
-    #[prost(bool, tag = "5")]
-    pub is_included: bool,
-    /// Whether the setting `declined_setup` lists it.
-    #[prost(bool, tag = "6")]
-    pub declined: bool,
 }
 /// The request of FinalizeUpgrade.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7943,34 +6578,6 @@ pub mod cluster_service_client {
                 );
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Lists what is not set up yet, with the changes that Andante recommends. The call needs feature level 5. To apply the
-        /// changes, pass them to UpdateClusterSettings and SetTerms.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        pub async fn get_setup(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetSetupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetSetupResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.ClusterService/GetSetup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.ClusterService", "GetSetup"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
         /// Returns the steps that an operation would take, or the error with which StartOperation would refuse it.
         ///
         /// Safe to repeat. The call changes nothing.
@@ -8239,17 +6846,6 @@ pub mod cluster_service_server {
             request: tonic::Request<super::UpdateClusterSettingsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::UpdateClusterSettingsResponse>,
-            tonic::Status,
-        >;
-        /// Lists what is not set up yet, with the changes that Andante recommends. The call needs feature level 5. To apply the
-        /// changes, pass them to UpdateClusterSettings and SetTerms.
-        ///
-        /// Safe to repeat. The call changes nothing.
-        async fn get_setup(
-            &self,
-            request: tonic::Request<super::GetSetupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetSetupResponse>,
             tonic::Status,
         >;
         /// Returns the steps that an operation would take, or the error with which StartOperation would refuse it.
@@ -8620,51 +7216,6 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateClusterSettingsSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.ClusterService/GetSetup" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetSetupSvc<T: ClusterService>(pub Arc<T>);
-                    impl<
-                        T: ClusterService,
-                    > tonic::server::UnaryService<super::GetSetupRequest>
-                    for GetSetupSvc<T> {
-                        type Response = super::GetSetupResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetSetupRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ClusterService>::get_setup(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetSetupSvc(inner);
                         let codec = crate::unary::Raw;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -15978,6 +14529,1338 @@ pub mod outcome_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "andante.v1.OutcomeService";
     impl<T> tonic::server::NamedService for OutcomeServiceServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// What a token that is bound to an owner may choose. A field that an owner's terms leave unset has the value of the
+/// default terms. If it is unset there too, it has the standard value that its comment names.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OwnerTerms {
+    /// The lowest price in micros. It is also the price of a campaign that names none. The standard is 10,000.
+    #[prost(uint64, optional, tag = "1")]
+    pub min_price_micros: ::core::option::Option<u64>,
+    /// The highest price in micros. The standard is 0, which means no limit.
+    #[prost(uint64, optional, tag = "2")]
+    pub max_price_micros: ::core::option::Option<u64>,
+    /// What the owner pays for. The standard is STREAM.
+    #[prost(enumeration = "BillableKind", tag = "3")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(
+            serialize_with = "crate::json::by_name::serialize::<BillableKind, _>",
+            deserialize_with = "crate::json::by_name::deserialize::<BillableKind, _>"
+        )
+    )]
+    #[cfg_attr(
+        feature = "serde",
+        serde(skip_serializing_if = "crate::json::is_unspecified")
+    )]
+    pub billable: i32,
+    /// The minimum stream length of every campaign. The standard is 30 seconds.
+    #[prost(uint64, optional, tag = "4")]
+    pub min_stream_ms: ::core::option::Option<u64>,
+    /// The hold time of every campaign. The standard is 45 minutes.
+    #[prost(uint64, optional, tag = "5")]
+    pub hold_ms: ::core::option::Option<u64>,
+    /// The late window of every campaign. The standard is the cluster's setting `late_window_ms`.
+    #[prost(uint64, optional, tag = "6")]
+    pub late_window_ms: ::core::option::Option<u64>,
+    /// The highest boost cap. The standard is 1.
+    #[prost(double, optional, tag = "7")]
+    pub max_boost_cap: ::core::option::Option<f64>,
+    /// The lowest relevance floor. The standard is 0.
+    #[prost(double, optional, tag = "8")]
+    pub min_relevance_floor: ::core::option::Option<f64>,
+    /// The lowest relative floor. The standard is 0.
+    #[prost(double, optional, tag = "9")]
+    pub min_relative_floor: ::core::option::Option<f64>,
+    /// The highest frequency cap. With 0, campaigns need no cap. The standard is the cluster's setting `frequency_cap`.
+    #[prost(uint32, optional, tag = "10")]
+    pub max_frequency_cap: ::core::option::Option<u32>,
+    /// The shortest frequency window, if campaigns need a frequency cap. The standard is 1 day.
+    #[prost(uint64, optional, tag = "11")]
+    pub min_frequency_window_ms: ::core::option::Option<u64>,
+    /// Whether campaigns may have a goal in plays, which costs nothing. The standard is false.
+    #[prost(bool, optional, tag = "12")]
+    pub allows_goals: ::core::option::Option<bool>,
+    /// The most campaigns that the owner may have, including ended ones. 0 means no limit. The standard is 500.
+    #[prost(uint64, optional, tag = "13")]
+    pub max_campaigns: ::core::option::Option<u64>,
+    /// Whether the owner may promote only its own eligible tracks, as the track register lists them. This term binds every
+    /// caller, and also bars tracks in existing campaigns. The standard is false.
+    #[prost(bool, optional, tag = "14")]
+    pub own_tracks_only: ::core::option::Option<bool>,
+    /// The most tracks that the owner may opt in, up to 1,000,000. Opt-ins cost nothing, so the standard is 0.
+    #[prost(uint64, optional, tag = "15")]
+    pub max_opt_in_tracks: ::core::option::Option<u64>,
+    /// The credit limit, in micros. The owner's debts and bookings may exceed its payments by this amount. The standard
+    /// value is -1, which means no limit, but the cluster's setting `restrict_labels` gives a label a limit of 0. The limit binds
+    /// every caller, but stops no campaign that is already booked.
+    ///
+    /// The limit stays as it is if a request leaves this field unset and its `update_mask` does not name it. It also stays
+    /// if the owner's terms are removed. It needs feature level 6.
+    #[prost(int64, optional, tag = "16")]
+    pub credit_limit_micros: ::core::option::Option<i64>,
+}
+/// An owner's terms and credit.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Owner {
+    /// The owner's name in its normal form.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The terms in force. Every field is set, except for the credit limit of an owner that has none. The terms are unset
+    /// if there are neither default terms nor own terms.
+    #[prost(message, optional, tag = "2")]
+    pub terms: ::core::option::Option<OwnerTerms>,
+    /// The terms that were set for this owner alone, if any.
+    #[prost(message, optional, tag = "3")]
+    pub own_terms: ::core::option::Option<OwnerTerms>,
+    /// The most that the owner may have booked, in micros. It includes the payments. Unset means no limit.
+    #[prost(uint64, optional, tag = "4")]
+    pub credit_limit_micros: ::core::option::Option<u64>,
+    /// Whether the owner is suspended.
+    #[prost(bool, tag = "5")]
+    pub suspended: bool,
+    /// Why it is suspended. This is empty for an access token that is bound to owners.
+    #[prost(string, tag = "6")]
+    pub suspension_reason: ::prost::alloc::string::String,
+    /// The version of `own_terms`. Pass it as the `etag` of SetTerms.
+    #[prost(string, tag = "7")]
+    pub terms_etag: ::prost::alloc::string::String,
+    /// The sum of its payments, in micros. It needs feature level 6.
+    #[prost(int64, tag = "8")]
+    pub paid_micros: i64,
+    /// The last day of its latest closed month, such as `2027-03-31`. Its statements are final up to that day. It is empty
+    /// if no month is closed.
+    #[prost(string, tag = "9")]
+    pub last_closed_day: ::prost::alloc::string::String,
+    /// The credit limit without the payments, in micros. Unset means no limit. Before feature level 6, it includes them.
+    #[prost(int64, optional, tag = "10")]
+    pub limit_micros: ::core::option::Option<i64>,
+}
+/// How much of its limits an owner uses. Its `limit_micros`, less `balance_micros`, `uninvoiced_micros`,
+/// `open_budgets_micros` and `offset_micros`, is its `free_credit_micros`.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerUsage {
+    /// The number of its campaigns, including ended ones.
+    #[prost(uint64, tag = "1")]
+    pub campaigns: u64,
+    /// What its campaigns can still spend, in micros. If the owner has a credit limit, this includes its billed plays and
+    /// its adjustments.
+    #[prost(uint64, tag = "2")]
+    pub booked_micros: u64,
+    /// What it can still book, in micros. It is negative if the owner is above its limit, and unset without a limit.
+    #[prost(int64, optional, tag = "3")]
+    pub free_credit_micros: ::core::option::Option<i64>,
+    /// The balance of its journal, which is negative if it has paid in advance. Programs before version 0.7 send neither
+    /// this field nor the later ones.
+    #[prost(int64, optional, tag = "4")]
+    pub balance_micros: ::core::option::Option<i64>,
+    /// The price of its plays in the months that are not closed.
+    #[prost(int64, tag = "5")]
+    pub uninvoiced_micros: i64,
+    /// The unspent budgets of its running campaigns, plus what the placements of its other campaigns may still bill.
+    #[prost(uint64, tag = "6")]
+    pub open_budgets_micros: u64,
+    /// The payments that SetCreditLimit has cancelled, less the debts that it has left outside the limit.
+    #[prost(int64, tag = "7")]
+    pub offset_micros: i64,
+}
+/// The request of GetOwner.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetOwnerRequest {
+    /// Required. The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether to count the owner's campaigns and money, which costs as much as a report.
+    #[prost(bool, tag = "2")]
+    pub with_usage: bool,
+}
+/// The response of GetOwner.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetOwnerResponse {
+    /// The owner.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// Set only if the request has `with_usage`.
+    #[prost(message, optional, tag = "2")]
+    pub usage: ::core::option::Option<OwnerUsage>,
+    /// The times in which changes of the account may be missing. Set only if the request has `with_usage`.
+    #[prost(message, repeated, tag = "3")]
+    pub missing_times: ::prost::alloc::vec::Vec<MissingTime>,
+}
+/// A time whose changes a restore or a forced recovery may have lost, or the time before the owner had an account.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissingTime {
+    /// The data is complete up to this time, in UTC milliseconds. It is 0 for the time before the account, which comes last.
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    /// The time of the restore or the recovery, or the beginning of the account.
+    #[prost(uint64, tag = "2")]
+    pub until_ms: u64,
+}
+/// The request of ListOwners.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListOwnersRequest {
+    /// The most owners in the response, up to 1,000. 0 means all of them, which fails if they do not fit into a message.
+    #[prost(uint32, tag = "1")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous response.
+    #[prost(string, tag = "2")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Whether to include the owners that only have a campaign, a closed month, an access token or a group of the sign-on.
+    #[prost(bool, tag = "3")]
+    pub all_known: bool,
+    /// If this is set, only names that contain this text are listed. Capital letters and accents do not matter.
+    #[prost(string, tag = "4")]
+    pub search: ::prost::alloc::string::String,
+    /// Whether to count the usage of the owners that have a credit limit. `page_size` must then be from 1 to 100.
+    #[prost(bool, tag = "5")]
+    pub with_usage: bool,
+}
+/// The response of ListOwners.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListOwnersResponse {
+    /// The default terms, as an owner without a name.
+    #[prost(message, optional, tag = "1")]
+    pub defaults: ::core::option::Option<Owner>,
+    /// The owners, sorted by name.
+    #[prost(message, repeated, tag = "2")]
+    pub owners: ::prost::alloc::vec::Vec<Owner>,
+    /// It is empty on the last page.
+    #[prost(string, tag = "3")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// The usage of each listed owner with a credit limit, by its name, if the request has `with_usage`.
+    #[prost(btree_map = "string, message", tag = "4")]
+    #[cfg_attr(
+        feature = "serde",
+        serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")
+    )]
+    pub usages: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        OwnerUsage,
+    >,
+    /// The balance of each listed owner, by its name, if the request has `all_known`. The map is empty before feature level 6,
+    /// and while a shard does not answer.
+    #[prost(btree_map = "string, int64", tag = "5")]
+    pub balances_micros: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        i64,
+    >,
+}
+/// The request of AddOwner.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AddOwnerRequest {
+    /// Required. The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The owner's own terms. An empty message sets terms whose values are all inherited. If it is unset, the terms stay as
+    /// they are, so that the call only creates an access token.
+    #[prost(message, optional, tag = "2")]
+    pub terms: ::core::option::Option<OwnerTerms>,
+    /// How long the access token is valid, in milliseconds. The minimum is one minute. 0 means until it is revoked.
+    #[prost(uint64, tag = "3")]
+    pub ttl_ms: u64,
+    /// No second access token is created for an owner while the one with the same id exists. The empty id counts too.
+    #[prost(string, tag = "4")]
+    pub request_id: ::prost::alloc::string::String,
+    /// If true, the call changes nothing.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
+}
+/// The response of AddOwner.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct AddOwnerResponse {
+    /// The owner with its new terms.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// The secret of the access token. It cannot be shown again, and is empty in a dry run or a repeated call.
+    #[prost(string, tag = "2")]
+    pub token: ::prost::alloc::string::String,
+    /// The access token without its secret. In a dry run, it is set only if the token exists.
+    #[prost(message, optional, tag = "3")]
+    pub access_token: ::core::option::Option<AccessToken>,
+    /// Whether an earlier call has created the access token.
+    #[prost(bool, tag = "4")]
+    pub repeated: bool,
+    /// What the caller should know, such as that the name nearly matches that of a known owner.
+    #[prost(string, repeated, tag = "5")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of SetTerms.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTermsRequest {
+    /// The owner. Empty means the default terms.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The new terms. An empty message sets terms whose values are all inherited. If it is unset, the terms are removed.
+    #[prost(message, optional, tag = "2")]
+    pub terms: ::core::option::Option<OwnerTerms>,
+    /// If true, the call changes nothing.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+    /// If this is set, only these fields of `terms` change, so that concurrent changes of other terms are kept.
+    #[prost(message, optional, tag = "4")]
+    pub update_mask: ::core::option::Option<::prost_types::FieldMask>,
+    /// If this is set and differs from the owner's `terms_etag`, the call changes nothing and fails as a conflict.
+    #[prost(string, tag = "5")]
+    pub etag: ::prost::alloc::string::String,
+}
+/// The response of SetTerms.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTermsResponse {
+    /// The owner with its new terms. For the default terms, it has no name.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// The first 1,000 campaigns that can still deliver and do not fit their terms, sorted by name. For the default terms,
+    /// the campaigns of all owners that an access token or a group of the called node's sign-on is bound to are checked.
+    #[prost(message, repeated, tag = "2")]
+    pub misfits: ::prost::alloc::vec::Vec<MisfitCampaign>,
+    /// The number of all such campaigns.
+    #[prost(uint64, tag = "3")]
+    pub misfit_count: u64,
+    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A campaign that does not fit its owner's terms.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MisfitCampaign {
+    /// The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Its owner.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// The settings that do not fit.
+    #[prost(message, repeated, tag = "3")]
+    pub violations: ::prost::alloc::vec::Vec<InvalidField>,
+}
+/// The request of SetCreditLimit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetCreditLimitRequest {
+    /// Required. The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The new limit in micros. It replaces the old one together with its payments. Unset removes the limit.
+    #[prost(uint64, optional, tag = "2")]
+    pub credit_limit_micros: ::core::option::Option<u64>,
+}
+/// The response of SetCreditLimit.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetCreditLimitResponse {
+    /// The owner afterwards.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// The payments that no longer add to the owner's credit because of this call, in micros.
+    #[prost(uint64, tag = "2")]
+    pub cancelled_payments_micros: u64,
+    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of RecordPayment.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordPaymentRequest {
+    /// Required. The owner. Before feature level 6, it must have a credit limit.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Required. The amount in micros.
+    #[prost(uint64, tag = "2")]
+    pub amount_micros: u64,
+    /// Required. What identifies the payment, such as the bank's transaction id, in up to 200 bytes.
+    #[prost(string, tag = "3")]
+    pub reference: ::prost::alloc::string::String,
+    /// If true, `amount_micros` replaces the amount of the earlier payment with this reference, and 0 cancels that payment.
+    /// It needs feature level 6.
+    #[prost(bool, tag = "4")]
+    pub corrects: bool,
+}
+/// The response of RecordPayment.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordPaymentResponse {
+    /// The owner afterwards.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+    /// Whether this payment had been recorded before, so that nothing changed.
+    #[prost(bool, tag = "2")]
+    pub repeated: bool,
+    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
+    #[prost(string, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The request of SetSuspension.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSuspensionRequest {
+    /// Required. The owner.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// Whether the owner is suspended from now on.
+    #[prost(bool, tag = "2")]
+    pub suspended: bool,
+    /// Why it is suspended, in up to 200 bytes. A suspension needs a reason. The owner cannot read it.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The response of SetSuspension.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetSuspensionResponse {
+    /// The owner afterwards.
+    #[prost(message, optional, tag = "1")]
+    pub owner: ::core::option::Option<Owner>,
+}
+/// The request of ListJournal.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListJournalRequest {
+    /// The owner. Empty means the default terms.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// The most entries in the response, up to 1,000. 0 means 1,000.
+    #[prost(uint32, tag = "2")]
+    pub page_size: u32,
+    /// The `next_page_token` of the previous response.
+    #[prost(string, tag = "3")]
+    pub page_token: ::prost::alloc::string::String,
+}
+/// The response of ListJournal.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListJournalResponse {
+    /// The entries, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<JournalEntry>,
+    /// It is empty on the last page.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// The times in which entries may be missing.
+    #[prost(message, repeated, tag = "3")]
+    pub missing_times: ::prost::alloc::vec::Vec<MissingTime>,
+}
+/// An entry in an owner's journal.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct JournalEntry {
+    /// The reference of a payment, the id of an adjustment, a month such as `2027-03`, or an id that the cluster has made.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// What happened: `terms`, `credit_limit`, `payment`, `correction`, `adjustment`, `suspended`, `reinstated`,
+    /// `month_closed`, `rounding`, `month_reopened`, `migrated` or `migrated_payment`.
+    #[prost(string, tag = "2")]
+    pub event: ::prost::alloc::string::String,
+    /// When it was recorded, in UTC milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub at_ms: u64,
+    /// The name of the caller's access token. It is empty for the cluster's own entries, and without authentication.
+    #[prost(string, tag = "4")]
+    pub author: ::prost::alloc::string::String,
+    /// The operator's reason. It is empty for an access token that is bound to owners.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+    /// The amount that the entry adds to the owner's debt, in micros. A payment is negative. The amount of a closed month
+    /// covers only its plays, because adjustments and the rounding have entries of their own.
+    #[prost(int64, tag = "6")]
+    pub amount_micros: i64,
+    /// The sum of the amounts up to this entry.
+    #[prost(int64, tag = "7")]
+    pub balance_micros: i64,
+    /// The values that it changed.
+    #[prost(message, repeated, tag = "8")]
+    pub changes: ::prost::alloc::vec::Vec<FieldChange>,
+}
+/// Generated client implementations.
+pub mod owner_service_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
+    #[derive(Debug, Clone)]
+    pub struct OwnerServiceClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> OwnerServiceClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OwnerServiceClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            OwnerServiceClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns an owner's terms and credit. Every name has an answer, even one that was never used.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn get_owner(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetOwnerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOwnerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/GetOwner",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "GetOwner"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call
+        /// fails with IMPOSSIBLE if the owner already has other terms of its own. It needs feature level 6.
+        ///
+        /// Safe to repeat with the same `request_id`, but only the first response has the token's secret.
+        pub async fn add_owner(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddOwnerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddOwnerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/AddOwner",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "AddOwner"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Lists the default terms, and the owners that have terms of their own, a credit limit, payments or a suspension.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_owners(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListOwnersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOwnersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/ListOwners",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "ListOwners"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Changes or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
+        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
+        /// Opt-ins get the terms of one owner at once, and new default terms soon after the call.
+        ///
+        /// Safe to repeat.
+        pub async fn set_terms(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetTermsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetTermsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/SetTerms",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetTerms"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
+        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
+        /// `credit_limit_micros` instead.
+        ///
+        /// Safe to repeat, unless a payment was recorded in between.
+        pub async fn set_credit_limit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetCreditLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCreditLimitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/SetCreditLimit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetCreditLimit"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Records or corrects a payment, which adds to the owner's credit.
+        ///
+        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
+        pub async fn record_payment(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecordPaymentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordPaymentResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/RecordPayment",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "RecordPayment"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
+        /// bound to it cannot create, update or resume campaigns. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat.
+        pub async fn set_suspension(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetSuspensionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetSuspensionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/SetSuspension",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetSuspension"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn list_journal(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListJournalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJournalResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.OwnerService/ListJournal",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.OwnerService", "ListJournal"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod owner_service_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with OwnerServiceServer.
+    #[async_trait]
+    pub trait OwnerService: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns an owner's terms and credit. Every name has an answer, even one that was never used.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn get_owner(
+            &self,
+            request: tonic::Request<super::GetOwnerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetOwnerResponse>,
+            tonic::Status,
+        >;
+        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call
+        /// fails with IMPOSSIBLE if the owner already has other terms of its own. It needs feature level 6.
+        ///
+        /// Safe to repeat with the same `request_id`, but only the first response has the token's secret.
+        async fn add_owner(
+            &self,
+            request: tonic::Request<super::AddOwnerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AddOwnerResponse>,
+            tonic::Status,
+        >;
+        /// Lists the default terms, and the owners that have terms of their own, a credit limit, payments or a suspension.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_owners(
+            &self,
+            request: tonic::Request<super::ListOwnersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListOwnersResponse>,
+            tonic::Status,
+        >;
+        /// Changes or removes the default terms or those of one owner. Terms bind the access tokens that are bound to owners.
+        /// Campaigns that do not fit the new terms keep running, apart from barred tracks, and the response lists them.
+        /// Opt-ins get the terms of one owner at once, and new default terms soon after the call.
+        ///
+        /// Safe to repeat.
+        async fn set_terms(
+            &self,
+            request: tonic::Request<super::SetTermsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetTermsResponse>,
+            tonic::Status,
+        >;
+        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
+        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
+        /// `credit_limit_micros` instead.
+        ///
+        /// Safe to repeat, unless a payment was recorded in between.
+        async fn set_credit_limit(
+            &self,
+            request: tonic::Request<super::SetCreditLimitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetCreditLimitResponse>,
+            tonic::Status,
+        >;
+        /// Records or corrects a payment, which adds to the owner's credit.
+        ///
+        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
+        async fn record_payment(
+            &self,
+            request: tonic::Request<super::RecordPaymentRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecordPaymentResponse>,
+            tonic::Status,
+        >;
+        /// Suspends an owner, or ends the suspension. A suspended owner's campaigns get no placements, and tokens that are
+        /// bound to it cannot create, update or resume campaigns. Tokens that were already issued can still be billed.
+        ///
+        /// Safe to repeat.
+        async fn set_suspension(
+            &self,
+            request: tonic::Request<super::SetSuspensionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetSuspensionResponse>,
+            tonic::Status,
+        >;
+        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn list_journal(
+            &self,
+            request: tonic::Request<super::ListJournalRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListJournalResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
+    #[derive(Debug)]
+    pub struct OwnerServiceServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> OwnerServiceServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for OwnerServiceServer<T>
+    where
+        T: OwnerService,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/andante.v1.OwnerService/GetOwner" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetOwnerSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::GetOwnerRequest>
+                    for GetOwnerSvc<T> {
+                        type Response = super::GetOwnerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetOwnerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::get_owner(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetOwnerSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/AddOwner" => {
+                    #[allow(non_camel_case_types)]
+                    struct AddOwnerSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::AddOwnerRequest>
+                    for AddOwnerSvc<T> {
+                        type Response = super::AddOwnerResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AddOwnerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::add_owner(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AddOwnerSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/ListOwners" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListOwnersSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::ListOwnersRequest>
+                    for ListOwnersSvc<T> {
+                        type Response = super::ListOwnersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListOwnersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::list_owners(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListOwnersSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/SetTerms" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetTermsSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::SetTermsRequest>
+                    for SetTermsSvc<T> {
+                        type Response = super::SetTermsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetTermsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::set_terms(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetTermsSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/SetCreditLimit" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetCreditLimitSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::SetCreditLimitRequest>
+                    for SetCreditLimitSvc<T> {
+                        type Response = super::SetCreditLimitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetCreditLimitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::set_credit_limit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetCreditLimitSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/RecordPayment" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecordPaymentSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::RecordPaymentRequest>
+                    for RecordPaymentSvc<T> {
+                        type Response = super::RecordPaymentResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecordPaymentRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::record_payment(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecordPaymentSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/SetSuspension" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetSuspensionSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::SetSuspensionRequest>
+                    for SetSuspensionSvc<T> {
+                        type Response = super::SetSuspensionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetSuspensionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::set_suspension(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetSuspensionSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.OwnerService/ListJournal" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListJournalSvc<T: OwnerService>(pub Arc<T>);
+                    impl<
+                        T: OwnerService,
+                    > tonic::server::UnaryService<super::ListJournalRequest>
+                    for ListJournalSvc<T> {
+                        type Response = super::ListJournalResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListJournalRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as OwnerService>::list_journal(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListJournalSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for OwnerServiceServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "andante.v1.OwnerService";
+    impl<T> tonic::server::NamedService for OwnerServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -237,7 +237,6 @@ const PRINTED: &[&str] = &[
     "RevokeTokenResponse",
     "RotateTokenKeysResponse",
     // The cluster and its nodes.
-    "SetupItem",
     "BackupStatus",
     "ConfirmClockResponse",
     "Cordon",

@@ -100,7 +100,7 @@ macro_rules! metrics {
                             Kind::CountOrNone(_) => Some(SettingGauge::Whole(registrar.add(name, "count", meaning))),
                             Kind::Switch => Some(SettingGauge::Whole(registrar.add(name, "bool", meaning))),
                             Kind::Share | Kind::ShareOrNone => Some(SettingGauge::Share(registrar.add(name, "ratio", meaning))),
-                            Kind::BySurface | Kind::Zones | Kind::SetupItems | Kind::Currency => None,
+                            Kind::BySurface | Kind::Zones | Kind::Currency => None,
                         })
                         .collect(),
                     stranded_campaigns: Mutex::default(),

@@ -13,17 +13,17 @@ use std::{
 use arc_swap::ArcSwap;
 use serde::Serialize;
 
-pub use self::setting::{BySurface, ClusterSetting, Currency, Kind, SETUP_ITEMS, Value};
+pub use self::setting::{BySurface, ClusterSetting, Currency, Kind, Value};
 use self::setting::{Field, Restored, cluster_settings};
 use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
 use crate::{
     documented::meaning,
-    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, DECLINED_SETUP, DISPLACED_SHARE, GUARDRAILS},
+    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, DISPLACED_SHARE, GUARDRAILS, SAFE_DEFAULTS},
     records,
 };
 use andante_api::v1;
 pub use andante_campaign::limits::SKEW_MARGIN_MAX_MS;
-use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
+use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, FREQUENCY_CAP_MAX, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
 use andante_campaign::listener_cost::{DISPLACED_SHARE_DEFAULT, Limits};
 use andante_cluster::host::Balancing;
 
@@ -41,6 +41,12 @@ const HEAL_AFTER_MAX_MS: u64 = 7 * DAY_MS;
 /// The shortest time before a rebalance. The balancer needs several measurements, and takes one a second at most.
 const BALANCE_AFTER_MIN_MS: u64 = 5_000;
 const LISTENER_CAP_MAX: u64 = 1_000_000;
+/// A new cluster's limit on listener cost.
+pub const LISTENER_COST_LIMIT: f64 = 0.01;
+/// A new cluster's frequency cap. Its window is a day.
+pub const FREQUENCY_CAP: u32 = 3;
+/// A new cluster's late window. It covers daily play logs, and phones that are offline for some days.
+const LATE_WINDOW_MS: u64 = 7 * DAY_MS;
 
 cluster_settings! {
     /// The largest difference between the nodes' clocks that the cluster tolerates. A larger margin keeps unused
@@ -116,11 +122,19 @@ cluster_settings! {
     currency: Currency = Currency::UNNAMED,
         number: 7, kind: Kind::Currency, level: GUARDRAILS, restored: BackupIfSet;
 
-    /// The items of `andante cluster setup` that you leave undone on purpose, such as zones,opt-ins.
-    declined_setup: Vec<String> = Vec::new(),
-        number: 16, kind: Kind::SetupItems, level: DECLINED_SETUP, restored: BackupIfSet;
+    /// The frequency cap of new campaigns that do not set their own, and the highest one that a label may choose unless
+    /// its terms say otherwise. 0 means none.
+    frequency_cap: u64 = 0,
+        number: 17, kind: Kind::CountOrNone(FREQUENCY_CAP_MAX as u64), level: SAFE_DEFAULTS, restored: BackupIfSet;
+
+    /// Whether an owner with an access token or a sign-on group always has terms, and begins with a credit limit of 0. An
+    /// owner with terms of its own then cannot promote a track that the register gives to another owner.
+    restrict_labels: bool = false,
+        number: 18, kind: Kind::Switch, level: SAFE_DEFAULTS, restored: BackupIfSet;
 }
 
+/// What the settings mean if a stored record, a backup or a message lacks them. These values never change. A new cluster
+/// stores [other ones](ClusterSettings::with_safe_defaults).
 impl Default for ClusterSettings {
     fn default() -> Self {
         DEFAULT
@@ -128,6 +142,37 @@ impl Default for ClusterSettings {
 }
 
 impl ClusterSettings {
+    /// These settings with the values that a new cluster stores. A limit that is already set keeps its value.
+    pub fn with_safe_defaults(mut self) -> Self {
+        if self.late_window_ms == 0 {
+            self.late_window_ms = LATE_WINDOW_MS;
+        }
+        if self.listener_cost_limit == 0.0 {
+            self.listener_cost_limit = LISTENER_COST_LIMIT;
+        }
+        if self.frequency_cap == 0 {
+            self.frequency_cap = FREQUENCY_CAP.into();
+        }
+        self.restrict_labels = true;
+        self
+    }
+
+    /// The safe defaults that a cluster from before feature level 9 lacks, with their values. Once `restrict_labels` is on,
+    /// the cluster has had all of them, so any other value is the operator's choice.
+    pub fn missing_defaults(&self) -> Vec<(&'static ClusterSetting, Value)> {
+        if self.restrict_labels {
+            return Vec::new();
+        }
+        let safe = self.clone().with_safe_defaults();
+        let missing = Self::TABLE.iter().filter(|setting| setting.get(self) != setting.get(&safe));
+        missing.map(|setting| (setting, setting.get(&safe))).collect()
+    }
+
+    /// [`ClusterSettings::frequency_cap`], in the type that a campaign has for it.
+    pub fn default_frequency_cap(&self) -> u32 {
+        u32::try_from(self.frequency_cap).unwrap_or(FREQUENCY_CAP_MAX)
+    }
+
     /// [`ClusterSettings::heal_after_ms`]; `None`: never.
     pub fn heal_after(&self) -> Option<Duration> {
         Some(Duration::from_millis(self.heal_after_ms)).filter(|after| !after.is_zero())

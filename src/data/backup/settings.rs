@@ -66,7 +66,7 @@ impl TryFrom<BTreeMap<String, serde_json::Value>> for BackupSettings {
                 Kind::Share | Kind::ShareOrNone => from_value(json).map(Value::Share),
                 Kind::BySurface => from_value(json).map(Value::BySurface),
                 Kind::Switch => from_value(json).map(Value::Switch),
-                Kind::Zones | Kind::SetupItems => from_value(json).map(Value::Zones),
+                Kind::Zones => from_value(json).map(Value::Zones),
                 Kind::Currency => from_value(json).map(Value::Currency),
             };
             setting.set_in_api(&mut settings, value.map_err(|error| format!("settings.{name}: {error}"))?);

@@ -15,6 +15,7 @@ use andante_actor::shard::{Role, Shard};
 use andante_base::{
     feature,
     owners::{self, DEFAULTS},
+    settings::stored::{SETTING, cluster_settings_of},
     work::{Job, checkpoint},
 };
 use andante_campaign::{
@@ -51,25 +52,34 @@ struct Restricted {
     by_default: bool,
     /// The owners for which the opposite holds.
     exceptions: BTreeSet<String>,
+    /// The owners that may not promote the registered tracks of others.
+    labels: BTreeSet<String>,
 }
 
 impl Restricted {
     fn of(directory: &Directory, accounts: &Accounts) -> Self {
+        let has_rights = feature::level(directory) >= feature::RIGHTS && register::is_announced(directory);
+        let restricts_labels =
+            has_rights && cluster_settings_of(directory).is_ok_and(|settings| settings.restrict_labels);
         let mut terms: Vec<(bool, String)> = Vec::new();
+        let mut labels = BTreeSet::new();
         accounts.for_each_record(|record| {
+            if restricts_labels && record.terms.is_some() {
+                labels.insert(record.name.clone());
+            }
             let own_tracks_only = record.own_terms().and_then(|terms| terms.own_tracks_only);
             terms.extend(own_tracks_only.map(|is_on| (is_on, record.name.clone())));
         });
         let by_default = terms.iter().any(|(is_on, name)| *is_on && name == DEFAULTS);
         let exceptions = terms.into_iter().filter(|(is_on, _)| *is_on != by_default).map(|(_, name)| name).collect();
-        let has_rights = feature::level(directory) >= feature::RIGHTS && register::is_announced(directory);
-        Self { has_rights, by_default, exceptions }
+        Self { has_rights, by_default, exceptions, labels }
     }
 
     fn allowed(&self, spec: &Spec) -> Allowed {
-        let own_tracks_only = self.by_default != self.exceptions.contains(&*owners::normal(&spec.owner));
+        let owner = owners::normal(&spec.owner);
+        let own_tracks_only = self.by_default != self.exceptions.contains(&*owner);
         let level = if self.has_rights { feature::RIGHTS } else { feature::REGISTER };
-        Allowed::of(level, own_tracks_only, spec.opt_in.is_some())
+        Allowed::of(level, own_tracks_only, spec.opt_in.is_some() || self.labels.contains(&*owner))
     }
 
     fn has(&self, spec: &Spec) -> bool {
@@ -81,7 +91,7 @@ impl Restricted {
     }
 }
 
-/// The version of the terms, the feature level, and whether there is a register.
+/// The version of the terms and the settings, the feature level, and whether there is a register.
 type Basis = (u64, u32, bool);
 
 /// What one node knows between two rounds.
@@ -221,7 +231,10 @@ impl Enforcer {
     }
 
     fn current_basis(&self) -> Basis {
-        (self.accounts.terms_version(), self.register.shards.feature_level(), self.register.may_have_register())
+        let settings =
+            self.register.topology.host.directory().borrow().settings.get(SETTING).map(|stored| stored.revision);
+        let version = self.accounts.terms_version() + settings.unwrap_or(0);
+        (version, self.register.shards.feature_level(), self.register.may_have_register())
     }
 
     /// Whether this node's copy of the terms was behind, or lacks a shard. Bars are still set by an earlier copy while the
@@ -307,7 +320,7 @@ impl Enforcer {
         if self.restricted.is_empty() {
             return;
         }
-        let Restricted { has_rights, by_default, exceptions } = &self.restricted;
+        let Restricted { has_rights, by_default, exceptions, .. } = &self.restricted;
         let concerns_all = *has_rights || *by_default;
         let owners = exceptions.iter().filter(|_| !concerns_all).cloned().collect();
         let filter = ListFilter { owners, any_spelling: !concerns_all, with_opt_ins: true, ..ListFilter::default() };

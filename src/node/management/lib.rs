@@ -12,6 +12,7 @@
 //! - `histories` reads change logs and histories, and [`reports`] turns them into what owners read.
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `accounts` reads and changes the accounts of owners, and `counts` reads what an owner has booked.
+//! - `batch` remembers the credit that many writes share, and `owner_names` finds a misspelt owner.
 //! - `carriers` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
 //! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
 //! - `chores` runs the leaders' background work, and `stalls` notices when reports have stopped.
@@ -22,6 +23,7 @@ mod artists;
 mod attention;
 mod backup;
 mod bars;
+mod batch;
 mod carriers;
 mod cause;
 mod checklist;
@@ -34,6 +36,7 @@ mod forecast;
 mod histories;
 mod list;
 mod management;
+mod owner_names;
 mod projection;
 mod reads;
 mod register;

@@ -26,7 +26,9 @@ use crate::{
     accounts::{Closing, Migration, follow_shards},
     attention::Flagger,
     bars::Enforcer,
+    batch::Batches,
     chores::Findings,
+    owner_names::OwnerNames,
     requests::opt_in::paged::Paged,
 };
 
@@ -59,6 +61,8 @@ pub struct Management {
     /// The locks of owners, by the hashes of their names. Bookings take turns, so that those of one node neither conflict
     /// nor fence each other.
     pub(crate) bookings: [Mutex<()>; owners::PARTS],
+    pub(crate) batches: Batches,
+    pub(crate) owner_names: OwnerNames,
     pub(crate) findings: Findings,
     pub(crate) paged: Paged,
 }
@@ -130,6 +134,8 @@ impl Management {
             access,
             rng,
             bookings: std::array::from_fn(|_| Mutex::new(())),
+            batches: Batches::default(),
+            owner_names: OwnerNames::default(),
             findings: Findings::default(),
         })
     }

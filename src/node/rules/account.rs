@@ -144,13 +144,24 @@ impl Edit {
         self.note("terms", &before);
     }
 
+    /// Gives a label terms of its own, and a credit limit of 0 unless an operator has chosen one or "none".
+    pub fn begin_as_label(&mut self, default_limit_micros: Option<i64>) {
+        let mut terms = self.record.own_terms().unwrap_or_default();
+        terms.credit_limit_micros = self.record.limit_micros;
+        if terms.credit_limit_micros.is_none() && default_limit_micros.is_none() {
+            terms.credit_limit_micros = Some(0);
+        }
+        self.set_terms(Some(terms));
+    }
+
     /// Replaces the credit limit together with the payments, and returns the payments that this cancels. `owed_micros` is
-    /// all that the owner owes.
+    /// all that the owner owes. With `restricts_labels`, "no limit" is stored, because a label would otherwise get a limit of 0.
     pub fn set_credit(
         &mut self,
         limit_micros: Option<u64>,
         default_limit_micros: Option<i64>,
         owed_micros: i64,
+        restricts_labels: bool,
     ) -> u64 {
         let before = self.record.clone();
         let had_limit = before.credit_micros(default_limit_micros).is_some();
@@ -167,7 +178,7 @@ impl Edit {
                 record.ignored_owed_micros = if had_limit { record.ignored_owed_micros } else { owed_micros };
             }
             None => {
-                record.limit_micros = default_limit_micros.map(|_| NO_LIMIT);
+                record.limit_micros = (restricts_labels || default_limit_micros.is_some()).then_some(NO_LIMIT);
                 record.ignored_paid_micros = 0;
                 record.ignored_owed_micros = 0;
             }

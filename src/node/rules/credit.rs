@@ -10,6 +10,9 @@
 //!    between counts twice instead of not at all.
 //! 3. It stores the result. The owner has booked that result plus everything that was reserved since step 1.
 //!
+//! A batch of updates reserves an [`Advance`], which is more than its next write needs. Its further writes draw on that,
+//! and use its stamp. To everybody else, the rest of an advance looks like the reservation of a write that has failed.
+//!
 //! Stamps follow the clock only so that one owner's fence seldom stops another owner's write. A clock matters for the
 //! limit in one place, which is the decision that a flight and its late window are over. The caller must therefore
 //! pass a time that has not jumped ahead.
@@ -53,6 +56,18 @@ pub struct Booking<'a> {
     pub default_limit_micros: Option<i64>,
     /// The old campaign's exposure, as [`open_budget_micros`] takes it. It must be read after the latest count.
     pub exposure: Option<Exposure>,
+}
+
+/// What is left of a reservation after the write for which it was made.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Advance {
+    /// The stamp for every write that it covers.
+    pub stamp: u64,
+    /// The money that further writes can draw.
+    pub micros: u64,
+    /// The count and the credit under which it was reserved.
+    count: OwnerCount,
+    credit_micros: Option<i64>,
 }
 
 /// Why nothing was reserved.
@@ -124,22 +139,69 @@ impl Booking<'_> {
         }
     }
 
+    /// The record's count, unless it must be repeated.
+    fn valid_count(&self, record: &OwnerRecord, now_ms: u64) -> Option<OwnerCount> {
+        let count = record.count?;
+        let has_limit = record.credit_micros(self.default_limit_micros).is_some();
+        (count.at_ms.abs_diff(now_ms) < COUNT_VALID_MS && count.spend.is_some() == has_limit).then_some(count)
+    }
+
+    /// Whether this booking can use an advance. A later count has returned the advance, and a changed credit may not
+    /// cover it. An advance has only money, so it serves only the updates of running campaigns.
+    pub fn can_use(&self, advance: &Advance, record: &OwnerRecord, now_ms: u64) -> bool {
+        let is_running = self.kept().is_some_and(|(old, _)| is_running(old, now_ms.max(advance.count.at_ms)));
+        is_running
+            && self.valid_count(record, now_ms) == Some(advance.count)
+            && record.credit_micros(self.default_limit_micros) == advance.credit_micros
+    }
+
+    /// Takes the increase from an advance, and returns whether that covers it.
+    pub fn draw(&self, advance: &mut Advance, record: &OwnerRecord, now_ms: u64) -> bool {
+        let micros = self.increase(now_ms, advance.count.at_ms).micros.cast_unsigned();
+        if !self.can_use(advance, record, now_ms) || micros > advance.micros {
+            return false;
+        }
+        advance.micros -= micros;
+        true
+    }
+
     /// Reserves the increase in the owner's record, and returns the stamp for the write.
     pub fn reserve(&self, record: &mut OwnerRecord, now_ms: u64) -> Result<u64, Shortage> {
-        let is_valid = |count: &OwnerCount| {
-            count.at_ms.abs_diff(now_ms) < COUNT_VALID_MS
-                && count.spend.is_some() == record.credit_micros(self.default_limit_micros).is_some()
-        };
-        let count = record.count.filter(is_valid).ok_or(Shortage::Uncounted)?;
+        Ok(self.reserve_ahead(record, now_ms, None, 0)?.stamp)
+    }
+
+    /// Reserves the increase and up to `ahead_micros` more, but never more than half of the credit that would stay free.
+    /// `rest` is an earlier advance, which pays for a part of the increase if it can still be used.
+    pub fn reserve_ahead(
+        &self,
+        record: &mut OwnerRecord,
+        now_ms: u64,
+        rest: Option<Advance>,
+        ahead_micros: u64,
+    ) -> Result<Advance, Shortage> {
+        let count = self.valid_count(record, now_ms).ok_or(Shortage::Uncounted)?;
         let more = self.increase(now_ms, count.at_ms);
-        self.add(record, record.booked(), more).map_err(Shortage::Exceeds)?;
+        let rest = rest.filter(|rest| self.can_use(rest, record, now_ms));
+        let rest_micros = rest.map_or(0, |rest| rest.micros);
+        let mut booked = record.booked();
+        booked.unspent_micros = booked.unspent_micros.saturating_sub(rest_micros);
+        let after = self.add(record, booked, more).map_err(Shortage::Exceeds)?;
+        let free_micros = standing::usage(record, &after, self.default_limit_micros).free_credit_micros;
+        let ahead_micros = ahead_micros.min(free_micros.unwrap_or(0).max(0).cast_unsigned() / 2);
+        let wanted_micros = more.micros.cast_unsigned() + ahead_micros;
         if !(self.old.is_some() && mutant!(RaiseNotReserved)) {
-            let micros = more.micros.cast_unsigned() + self.surplus_micros(now_ms.max(count.at_ms));
+            let micros = wanted_micros.saturating_sub(rest_micros) + self.surplus_micros(now_ms.max(count.at_ms));
             record.reserved_micros = record.reserved_micros.wrapping_add(micros);
         }
         record.reserved_campaigns = record.reserved_campaigns.wrapping_add(more.campaigns);
         record.stamp = record.stamp.max(now_ms);
-        Ok(record.stamp)
+        Ok(Advance {
+            // A count that is under way returns the rest, so it must also fence the writes that use the rest.
+            stamp: rest.filter(|rest| rest.micros > 0).map_or(record.stamp, |rest| rest.stamp),
+            micros: wanted_micros.max(rest_micros) - more.micros.cast_unsigned(),
+            count,
+            credit_micros: record.credit_micros(self.default_limit_micros),
+        })
     }
 }
 
@@ -276,6 +338,35 @@ mod tests {
         finish(&mut record, count, 0);
         finish(&mut record, slow, 99);
         assert_eq!(record.booked().unspent_micros, 40);
+    }
+
+    #[test]
+    fn an_advance_covers_exactly_the_credit_and_ends_with_a_count_or_a_new_limit() {
+        let old = campaign(spec(100, NOW_MS + DAY_MS), State::Active);
+        let new = spec(130, NOW_MS + DAY_MS);
+        let exposure = Some(Exposure::default());
+        let raise = Booking { old: Some(&old), new: &new, quota: 0, default_limit_micros: None, exposure };
+        let mut record = OwnerRecord { limit_micros: Some(3_000), ..OwnerRecord::default() };
+        let count = record.begin_count(NOW_MS);
+        finish(&mut record, count, 0);
+        let mut advance = raise.reserve_ahead(&mut record, NOW_MS, None, u64::MAX).expect("fits");
+
+        let lowered = OwnerRecord { limit_micros: Some(2_999), ..record.clone() };
+        let mut counted = record.clone();
+        let count = counted.begin_count(NOW_MS);
+        finish(&mut counted, count, 30);
+        assert!(!raise.draw(&mut advance, &lowered, NOW_MS) && !raise.draw(&mut advance, &counted, NOW_MS));
+
+        let (mut raises, mut reservations) = (1, 1);
+        loop {
+            if !raise.draw(&mut advance, &record, NOW_MS) {
+                let Ok(next) = raise.reserve_ahead(&mut record, NOW_MS, Some(advance), u64::MAX) else { break };
+                (advance, reservations) = (next, reservations + 1);
+            }
+            raises += 1;
+            assert_eq!(record.booked().unspent_micros, 30 * raises + advance.micros);
+        }
+        assert_eq!((raises, reservations), (100, 7));
     }
 
     #[test]

@@ -47,16 +47,17 @@ pub enum Allowed {
     Any,
     /// Any track that the register does not mark as ineligible.
     Eligible,
-    /// The same, unless the register names another owner. Only the holder of the rights can agree to a commission.
+    /// The same, unless the register names another owner.
     NotOfOthers,
     /// Only tracks that the register lists as eligible and as belonging to the campaign's owner.
     Own,
 }
 
 impl Allowed {
-    /// What a cluster of this feature level allows a campaign or an opt-in, given its owner's term `own_tracks_only`.
-    pub fn of(level: u32, own_tracks_only: bool, is_opt_in: bool) -> Self {
-        match (own_tracks_only, level >= feature::RIGHTS, is_opt_in) {
+    /// What a cluster of this feature level allows a campaign, given its owner's term `own_tracks_only`. An opt-in
+    /// `needs_rights`, because only their holder can agree to a commission. So does the campaign of a restricted label.
+    pub fn of(level: u32, own_tracks_only: bool, needs_rights: bool) -> Self {
+        match (own_tracks_only, level >= feature::RIGHTS, needs_rights) {
             (true, ..) => Self::Own,
             (false, false, _) => Self::Any,
             (false, true, false) => Self::Eligible,

@@ -102,13 +102,13 @@ mod tests {
         assert_eq!((spec.frequency_cap, spec.frequency_window_ms), (0, 0));
         assert_eq!(spec.tracks, ["a", "b"]);
         assert_eq!(validate_new(&spec, 5_000), Ok(()));
-        let capped = from_wire(&v1::CampaignSpec { frequency_cap: 3, ..wire() }, 1).unwrap();
+        let capped = from_wire(&v1::CampaignSpec { frequency_cap: Some(3), ..wire() }, 1).unwrap();
         assert_eq!(capped.frequency_window_ms, 86_400_000);
     }
 
     #[test]
     fn settings_survive_the_way_to_the_wire_and_back() {
-        let spec = from_wire(&v1::CampaignSpec { frequency_cap: 3, billable: 1, ..wire() }, 5_000).unwrap();
+        let spec = from_wire(&v1::CampaignSpec { frequency_cap: Some(3), billable: 1, ..wire() }, 5_000).unwrap();
         assert_eq!(from_wire(&to_wire(&spec), 9_999).unwrap(), spec);
     }
 

@@ -4,7 +4,7 @@ use andante_api::{
     settings::{self, SETTINGS},
     v1::{BillableKind, CampaignSpec, OwnerTerms},
 };
-use andante_base::words;
+use andante_base::{settings::ClusterSettings, words};
 use andante_campaign::limits::*;
 use andante_files::value::length_text;
 use andante_machine::mutant;
@@ -74,12 +74,12 @@ fn goal(terms: &OwnerTerms, spec: &CampaignSpec) -> Option<String> {
 
 fn frequency_cap(terms: &OwnerTerms, spec: &CampaignSpec) -> Option<String> {
     let max = terms.max_frequency_cap();
-    (max > 0 && !(1..=max).contains(&spec.frequency_cap)).then(|| format!("must be from 1 to {max}"))
+    (max > 0 && !(1..=max).contains(&spec.frequency_cap())).then(|| format!("must be from 1 to {max}"))
 }
 
 fn frequency_window(terms: &OwnerTerms, spec: &CampaignSpec) -> Option<String> {
     let min_ms = terms.min_frequency_window_ms();
-    let is_short = terms.max_frequency_cap() > 0 && spec.frequency_cap > 0 && spec.frequency_window_ms < min_ms;
+    let is_short = terms.max_frequency_cap() > 0 && spec.frequency_cap() > 0 && spec.frequency_window_ms < min_ms;
     is_short.then(|| format!("must be at least {}", length_text(min_ms)))
 }
 
@@ -101,9 +101,12 @@ fn at_least(value: f64, min: f64) -> Option<String> {
     (value < min).then(|| format!("must be at least {min}"))
 }
 
-/// The terms in force, with every field set. There are none without own terms or default terms. `late_window_ms` is the
-/// cluster's setting.
-pub fn in_force(own: Option<OwnerTerms>, defaults: Option<OwnerTerms>, late_window_ms: u64) -> Option<OwnerTerms> {
+/// The terms in force, with every field set. There are none without own terms or default terms.
+pub fn in_force(
+    own: Option<OwnerTerms>,
+    defaults: Option<OwnerTerms>,
+    cluster: &ClusterSettings,
+) -> Option<OwnerTerms> {
     own.or(defaults)?;
     let own = own.unwrap_or_default();
     let defaults = defaults.unwrap_or_default();
@@ -122,11 +125,11 @@ pub fn in_force(own: Option<OwnerTerms>, defaults: Option<OwnerTerms>, late_wind
         max_price_micros: 0,
         min_stream_ms: MIN_STREAM_DEFAULT_MS,
         hold_ms: HOLD_DEFAULT_MS,
-        late_window_ms: late_window_ms,
+        late_window_ms: cluster.late_window_ms,
         max_boost_cap: BOOST_CAP_DEFAULT,
         min_relevance_floor: 0.0,
         min_relative_floor: 0.0,
-        max_frequency_cap: 0,
+        max_frequency_cap: cluster.default_frequency_cap(),
         min_frequency_window_ms: FREQUENCY_WINDOW_DEFAULT_MS,
         allows_goals: false,
         max_campaigns: MAX_CAMPAIGNS,
@@ -222,7 +225,7 @@ pub fn faults(terms: &OwnerTerms) -> Vec<FieldViolation> {
 
 /// Fills the empty settings from the terms in force. A setting that was already empty in the `old` campaign stays so.
 pub fn complete(terms: &OwnerTerms, given: &CampaignSpec, old: Option<&CampaignSpec>) -> CampaignSpec {
-    let needs_cap = terms.max_frequency_cap() > 0;
+    let needs_cap = terms.max_frequency_cap() > 0 && old.is_none_or(|old| old.frequency_cap() > 0);
     let defaults = CampaignSpec {
         price_micros: if given.goal_plays > 0 { 0 } else { terms.min_price_micros() },
         billable: terms.billable,
@@ -232,7 +235,7 @@ pub fn complete(terms: &OwnerTerms, given: &CampaignSpec, old: Option<&CampaignS
         boost_cap: terms.max_boost_cap().min(BOOST_CAP_DEFAULT),
         relevance_floor: terms.min_relevance_floor(),
         relative_floor: terms.min_relative_floor(),
-        frequency_cap: terms.max_frequency_cap(),
+        frequency_cap: needs_cap.then(|| terms.max_frequency_cap()),
         frequency_window_ms: if needs_cap { terms.min_frequency_window_ms() } else { 0 },
         ..CampaignSpec::default()
     };
@@ -290,8 +293,8 @@ mod tests {
         ("price_micros", |spec| spec.price_micros = 19_999),
         ("price_micros", |spec| spec.price_micros = 50_001),
         ("goal_plays", |spec| (spec.goal_plays, spec.budget_micros, spec.price_micros) = (5, 0, 0)),
-        ("frequency_cap", |spec| spec.frequency_cap = 0),
-        ("frequency_cap", |spec| spec.frequency_cap = 4),
+        ("frequency_cap", |spec| spec.frequency_cap = Some(0)),
+        ("frequency_cap", |spec| spec.frequency_cap = Some(4)),
         ("frequency_window_ms", |spec| spec.frequency_window_ms -= 1),
         ("billable", |spec| spec.set_billable(BillableKind::Stream)),
         ("min_stream_ms", |spec| spec.min_stream_ms += 1),
@@ -314,7 +317,12 @@ mod tests {
             ..OwnerTerms::default()
         };
         let own = OwnerTerms { min_price_micros: Some(20_000), ..OwnerTerms::default() };
-        in_force(Some(own), Some(defaults), 86_400_000).expect("there are terms")
+        in_force(
+            Some(own),
+            Some(defaults),
+            &ClusterSettings { late_window_ms: 86_400_000, ..ClusterSettings::default() },
+        )
+        .expect("there are terms")
     }
 
     /// What is stored if a label gives only tracks, a budget and an end.
@@ -351,8 +359,9 @@ mod tests {
 
     #[test]
     fn the_defaults_of_terms_fit_them() {
-        assert_eq!(in_force(None, None, 0), None);
-        let standard = in_force(None, Some(OwnerTerms::default()), 0).expect("there are terms");
+        assert_eq!(in_force(None, None, &ClusterSettings::default()), None);
+        let standard =
+            in_force(None, Some(OwnerTerms::default()), &ClusterSettings::default()).expect("there are terms");
         for (terms, price_micros) in [(standard, 10_000), (strict(), 20_000)] {
             assert_eq!(fields(faults(&terms)), [""; 0]);
             assert_eq!(fields(violations(&terms, &booked(&terms), None)), [""; 0]);

@@ -89,6 +89,7 @@ pub fn create(request: &v1::CreateCampaignRequest) -> Result<&v1::CampaignSpec, 
 pub fn update(request: &v1::UpdateCampaignRequest) -> Result<(&v1::CampaignSpec, Version), Vec<FieldViolation>> {
     let mut bad = Violations::default();
     bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
+    bad.bytes("batch_id", &request.batch_id, 0, REQUEST_ID_BYTES_MAX);
     let expected = check_campaign_etag(&mut bad, &request.etag);
     match &request.spec {
         Some(spec) => {

@@ -18,6 +18,7 @@ pub mod activity;
 mod ailment;
 mod balance;
 pub mod certificates;
+mod defaults;
 mod digests;
 pub mod disk_trend;
 pub mod funnel;
@@ -28,7 +29,6 @@ pub mod preview;
 mod progress;
 mod restart;
 mod safety;
-pub mod setup;
 mod troubles;
 mod zones;
 
@@ -131,7 +131,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     troubles.extend(certificates::remarks(seen, Expiry::Past));
     notes.extend(certificates::remarks(seen, Expiry::Soon).into_iter().chain(certificates::replacement(seen)));
     let listener_costs = listener_cost::of_surfaces(seen.conditions.values());
-    notes.extend(listener_cost::advice(&listener_costs));
+    notes.extend(defaults::finding(directory));
     notes.extend(zones::notes(&zones).into_iter().chain(balance::notes(seen, &nodes, &shards)));
     // They are added last, because nothing that is wrong with them is a trouble of the cluster.
     nodes.extend(directory.serve_only.iter().map(|(id, info)| node_status(seen, &shards, *id, info)));
@@ -147,7 +147,6 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
         troubles,
         notes,
         backups: Vec::new(),
-        open_setup_items: 0,
         collected_ms: seen.now_ms,
         listener_costs,
         booked_micros: seen.conditions.values().map(|of| of.booked_micros).fold(0, u64::saturating_add),

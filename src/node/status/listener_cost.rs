@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use andante_api::v1::{Remark, SurfaceCost};
-use andante_base::{finding::Kind, records};
-use andante_files::value::percent;
+use andante_api::v1::SurfaceCost;
+use andante_base::records;
 
 use super::Condition;
 
@@ -91,20 +90,6 @@ pub(super) fn of_surfaces<'a>(conditions: impl Iterator<Item = &'a Condition>) -
     sums.into_iter().map(|(surface, sum)| sum.finish(surface)).collect()
 }
 
-/// Advises a limit for the most costly surface that has none.
-pub(super) fn advice(surfaces: &[SurfaceCost]) -> Option<Remark> {
-    let unlimited = surfaces.iter().filter(|surface| surface.limit == 0.0);
-    let SurfaceCost { surface, cost, .. } = unlimited.max_by(|one, other| one.cost.total_cmp(&other.cost))?;
-    Some(Remark {
-        kind: Kind::NoListenerCostLimit.name().into(),
-        text: format!(
-            "promotion costs the listeners of {surface} {} of their slates' relevance, and no limit is set",
-            percent::<2>(*cost)
-        ),
-        command: "andante cluster settings --set listener_cost_limit=0.01".into(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -123,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn each_slate_counts_alike_and_only_a_surface_without_a_limit_gets_advice() {
+    fn each_slate_counts_alike() {
         let part = |surface: &str, slates, cost, limit| records::SurfaceCost {
             surface: surface.into(),
             slates,
@@ -155,7 +140,6 @@ mod tests {
             binding_limit: "listener_cost_limit".into(),
             model_costs: [("m10".into(), 0.0), ("m30".into(), 0.5)].into(),
         };
-        assert_eq!((&surfaces[1], advice(&surfaces[1..])), (&radio, None));
-        assert!(advice(&surfaces).is_some_and(|advice| advice.text.contains("listeners of mix 25.00")));
+        assert_eq!(surfaces[1], radio);
     }
 }

@@ -219,7 +219,7 @@ fn make_campaigns(day: &str, rng: &mut StdRng, count: usize, catalogue: usize) -
                 price_micros,
                 billable: BillableKind::Stream as i32,
                 hold_ms: HOLD_MS,
-                frequency_cap: if capped { FREQUENCY_CAP.1 } else { 0 },
+                frequency_cap: capped.then_some(FREQUENCY_CAP.1),
                 expected_billable_share: billable_share(),
                 ..CampaignSpec::default()
             };

@@ -1,9 +1,9 @@
-//! Plays one market with the recommended set-up at several limits on listener cost, and makes a page of the results.
+//! Plays one market with the default settings at several limits on listener cost, and makes a page of the results.
 
 mod answer;
 
+use andante_base::settings::{FREQUENCY_CAP, LISTENER_COST_LIMIT};
 use andante_files::value::{money_text, percent, rounded_micros};
-use andante_status::setup::{FREQUENCY_CAP, LISTENER_COST_LIMIT};
 use askama::Template;
 use serde::Serialize;
 

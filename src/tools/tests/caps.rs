@@ -29,7 +29,7 @@ fn radio(every_ms: u64, candidates: &[(&str, f64)], caps: &[(char, u32)], option
         price_micros: 10,
         start_ms: START_MS,
         end_ms: START_MS + DAY_MS,
-        frequency_cap,
+        frequency_cap: Some(frequency_cap),
         ..CampaignSpec::default()
     };
     recording.add_campaigns((2..).zip(caps.iter().map(campaign)).collect(), START_MS).unwrap();

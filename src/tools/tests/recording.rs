@@ -35,8 +35,11 @@ fn decision_log() -> Recording {
 fn a_replay_of_the_decision_log_gives_the_cost_and_the_gain_that_can_be_counted_by_hand() {
     let mut recording = decision_log();
     let hour = [START_MS, START_MS + 599 * 6_000];
-    let radio =
-        CampaignSpec { surfaces: vec!["radio".into()], frequency_cap: 1, ..campaign("c", vec!["c".into()], 60, hour) };
+    let radio = CampaignSpec {
+        surfaces: vec!["radio".into()],
+        frequency_cap: Some(1),
+        ..campaign("c", vec!["c".into()], 60, hour)
+    };
     let notes = recording.add_campaigns(vec![(2, radio), (3, campaign("b", vec!["b".into()], 5, hour))], START_MS);
     assert_eq!(notes, Ok(vec![]));
     let recording = Some(Arc::new(recording));

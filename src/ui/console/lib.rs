@@ -29,7 +29,6 @@ mod owner_tabs;
 mod problem;
 mod root;
 mod settings;
-mod setup;
 mod text;
 mod trial;
 mod visit;
@@ -122,7 +121,6 @@ pub fn pages(protection: Protection, env: &Env) -> anyhow::Result<Pages> {
             campaigns::routes(),
             editing::routes(),
             accounts::routes(),
-            setup::routes(),
             trial::routes(),
             cluster::routes(),
         ]

@@ -36,6 +36,7 @@ pub(super) fn typed(setting: &Setting, spec: &CampaignSpec) -> String {
     match (setting.kind, setting.entries(spec)) {
         (Kind::TimeZone(_) | Kind::Window(_), _) => exact,
         (Kind::Billable(_), _) => exact.to_lowercase(),
+        (Kind::Count(field), _) if *field.of(spec) == Some(0) => "none".to_owned(),
         _ if !setting.is_set(spec) => String::new(),
         (Kind::Start(field) | Kind::End(field), _) => local(*field.of(spec), &spec.time_zone),
         (Kind::Duration(field), _) => time::length(*field.of(spec)),

@@ -18,7 +18,6 @@ pub mod opt_in;
 pub mod output;
 pub mod report;
 pub mod score;
-pub mod setup;
 pub mod status;
 pub mod terms;
 pub mod threads;

@@ -125,6 +125,11 @@ pub fn count(typed: &str) -> Result<u32, String> {
     u32::try_from(value::whole(typed)?).map_err(|_| format!("{typed:?} is too large"))
 }
 
+/// The same, or `none` for 0.
+pub fn count_or_none(typed: &str) -> Result<u32, String> {
+    if typed.trim().eq_ignore_ascii_case("none") { Ok(0) } else { count(typed) }
+}
+
 /// A share such as `0.01` or `1 %`.
 pub fn share(typed: &str) -> Result<f64, String> {
     match typed.trim_end().strip_suffix('%') {

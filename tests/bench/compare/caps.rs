@@ -23,8 +23,10 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>
     cluster.restart(server);
     let capped = Mix { name: "capped".into(), ..recommended() };
     let end_ms = SystemClock::default().now_ms() + HOUR_MS;
-    let specs = capped.specs(end_ms).into_iter().map(|spec| CampaignSpec { frequency_cap: FREQUENCY_CAP, ..spec });
-    let all = runtime.block_on(Scored::with_specs(&cluster, specs.chain(recommended().specs(end_ms)).collect()))?;
+    let specs =
+        capped.specs(end_ms).into_iter().map(|spec| CampaignSpec { frequency_cap: Some(FREQUENCY_CAP), ..spec });
+    let free = recommended().specs(end_ms).into_iter().map(|spec| CampaignSpec { frequency_cap: Some(0), ..spec });
+    let all = runtime.block_on(Scored::with_specs(&cluster, specs.chain(free).collect()))?;
     let node = Scored { builds_slates: true, channels: connect(&cluster.addresses()[server..])?, ..all };
     let measure = |requests: &Arc<[ScoreRequest]>| {
         let figure =

@@ -208,8 +208,9 @@ impl Side {
         cluster.until_balanced();
         let mut specs = recommended().specs(SystemClock::default().now_ms() + FLIGHT_MS);
         if flow.is_recommended {
-            cluster.command(0, &["cluster", "setup", "--currency=EUR", "--decline=credit-limit", "--yes"]);
-            specs = specs.into_iter().map(|spec| CampaignSpec { frequency_cap: FREQUENCY_CAP, ..spec }).collect();
+            // A released program may lack these defaults.
+            cluster.command(0, &["cluster", "settings", "--set=listener_cost_limit=0.01", "--set=late_window_ms=7d"]);
+            specs = specs.into_iter().map(|spec| CampaignSpec { frequency_cap: Some(FREQUENCY_CAP), ..spec }).collect();
         }
         let Scored { pids, .. } = Scored::with_specs(&cluster, specs).await?;
         let connect = |_| {

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use andante_api::v1::{CampaignSpec, ImportCampaignsRequest};
-use andante_client::{Client, ClientConfig};
+use andante_client::ClientConfig;
 use andante_tools::{
     bench::{Load, Mix, Options, Trial, highest_rate},
     load::Flow,
@@ -40,20 +39,6 @@ pub(crate) fn ms(micros: u64) -> String {
     format!("{:.1} ms", micros as f64 / 1e3)
 }
 
-/// Sets the recommended frequency cap. The benchmark creates its campaigns as the operator, so they get none by default.
-async fn cap_frequency(options: &Options) -> anyhow::Result<()> {
-    let request = |spec: CampaignSpec| {
-        let spec = Some(CampaignSpec { frequency_cap: scores::FREQUENCY_CAP, ..spec });
-        let mut request = ImportCampaignsRequest { spec, update: true, ..Default::default() };
-        request.given.get_or_insert_default().paths.push("frequency_cap".into());
-        request
-    };
-    let requests = options.mix.specs(0).into_iter().map(request).collect();
-    let imported = Client::production(options.client.clone())?.import_requests(requests, |_| {}).await?;
-    anyhow::ensure!(imported.updated == options.mix.campaigns as u64, "{imported:?}");
-    Ok(())
-}
-
 pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> {
     let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), args.nodes, 16));
     cluster.until_balanced();
@@ -63,13 +48,7 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
         warm_up: Duration::from_secs(1),
         ..options(&cluster.addresses(), size, args.rate, Duration::from_secs(args.seconds))
     };
-    if args.set_up {
-        cluster.command(0, &["cluster", "setup", "--currency=EUR", "--decline=credit-limit", "--yes"]);
-    }
     let load = Load::prepare(&options).await?;
-    if args.set_up {
-        cap_frequency(&options).await?;
-    }
     let asks_in_round = options.mix.promoted * args.rate as usize * args.seconds as usize;
     let mut rounds = Vec::new();
     for _ in 0..(WARM_UP_ASKS * size).div_ceil(asks_in_round) + ROUNDS {

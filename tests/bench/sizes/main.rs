@@ -65,9 +65,6 @@ struct Args {
     /// The candidates of a request in the part `live`.
     #[arg(long, default_value_t = 50)]
     candidates: usize,
-    /// Run the part `live` with the values that `andante cluster setup` recommends.
-    #[arg(long)]
-    set_up: bool,
     /// The days on which each campaign of the parts `archive` and `late` has delivered.
     #[arg(long, default_value_t = 30)]
     days: u64,

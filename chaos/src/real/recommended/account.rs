@@ -22,7 +22,6 @@ pub(super) async fn audit(
     let free_micros = check_credit(operator, last_payment, &mut findings).await?;
     check_report(operator, label, billings, &mut findings).await?;
     check_terms(&label.client, free_micros, &mut findings).await?;
-    expect(&mut findings, "the open items of the set-up", label::open_items(operator).await?, Vec::new());
     Ok(findings)
 }
 
@@ -109,7 +108,7 @@ async fn check_terms(client: &Client, free_micros: u64, findings: &mut Findings)
     }
     let spec = client.get_campaign(&fitting.name).await?.spec.unwrap_or_default();
     expect(findings, "a new campaign's price", spec.price_micros, PRICE_MICROS);
-    expect(findings, "a new campaign's frequency cap", spec.frequency_cap, FREQUENCY_CAP);
+    expect(findings, "a new campaign's frequency cap", spec.frequency_cap, Some(FREQUENCY_CAP));
     expect(findings, "a new campaign's late window", spec.late_window_ms, Some(LATE_WINDOW_MS));
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! Sets up a cluster as the manual recommends, with a label that pays in advance, books campaigns and opts in a track.
+//! Gives a cluster with the default settings a currency, and a label that pays in advance, books campaigns and opts in a track.
 
 use std::ops::Range;
 
 use andante_api::v1;
+use andante_base::settings::ClusterSettings;
 use andante_client::{Client, ClientConfig, Deadlines};
 use andante_tools::verify::workload;
 use anyhow::{Context as _, ensure};
@@ -17,7 +18,7 @@ const DAY_MS: u64 = 86_400_000;
 pub(super) const OWNER: &str = "prepaid";
 pub(super) const CURRENCY: &str = "EUR";
 pub(super) const OPT_IN_TRACK: &str = "opted-in";
-/// The lowest price, the highest frequency cap and the late window of the recommended terms.
+/// The lowest price, the highest frequency cap and the late window that a label has by default.
 pub(super) const PRICE_MICROS: u64 = 10_000;
 pub(super) const FREQUENCY_CAP: u32 = 3;
 pub(super) const LATE_WINDOW_MS: u64 = 7 * DAY_MS;
@@ -34,7 +35,7 @@ pub(super) fn spec(campaign: usize) -> v1::CampaignSpec {
         owner: OWNER.into(),
         budget_micros: if SMALL.contains(&campaign) { SMALL_PLAYS * PRICE_MICROS } else { ample.budget_micros },
         price_micros: PRICE_MICROS,
-        frequency_cap: FREQUENCY_CAP,
+        frequency_cap: Some(FREQUENCY_CAP),
         late_window_ms: Some(LATE_WINDOW_MS),
         start_ms: ample.end_ms - 2 * DAY_MS,
         // The terms decide the hold time.
@@ -76,8 +77,8 @@ impl Label {
         let config = ClientConfig { addresses, deadlines: Deadlines::each(PATIENCE), ..config.clone() };
         let operator = Client::production(config.clone())?;
         register_tracks(&operator).await.context("the tracks were not registered")?;
-        until(async || follow_recommendations(&operator).await).await.context("the set-up was not finished")?;
-        let token = add_owners(&operator).await.context("the owners were not added")?;
+        until(async || set_up_cluster(&operator).await).await.context("the currency was not set")?;
+        let token = add_owner(&operator).await.context("the label was not added")?;
         operator.record_payment(payment(0)).await.context("the first payment failed")?;
 
         let client = Client::production(ClientConfig { token: Some(token), ..config })?;
@@ -103,33 +104,35 @@ async fn register_tracks(operator: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn follow_recommendations(operator: &Client) -> anyhow::Result<()> {
-    let setup = operator.get_setup(v1::GetSetupRequest { currency: CURRENCY.into() }).await?;
-    if let Some(change) = setup.settings_change {
-        operator.update_cluster_settings(change).await?;
+/// Names the currency. If the run begins with the previous release, it also sets what a new cluster has by default.
+async fn set_up_cluster(operator: &Client) -> anyhow::Result<()> {
+    let is_older = !operator.cluster_settings().await?.settings.unwrap_or_default().restrict_labels;
+    let safe = ClusterSettings::default().with_safe_defaults();
+    let settings = Some(v1::ClusterSettings { currency: CURRENCY.into(), ..safe.into() });
+    let mut request = v1::UpdateClusterSettingsRequest { settings, ..Default::default() };
+    let paths = &mut request.update_mask.get_or_insert_default().paths;
+    paths.push("currency".into());
+    if is_older {
+        paths.extend(["listener_cost_limit".into(), "late_window_ms".into()]);
+        let strict = v1::OwnerTerms {
+            credit_limit_micros: Some(0),
+            own_tracks_only: Some(true),
+            max_frequency_cap: Some(FREQUENCY_CAP),
+            ..Default::default()
+        };
+        let unlimited = v1::OwnerTerms { credit_limit_micros: Some(-1), ..Default::default() };
+        for (owner, terms) in [("", strict), (LARGE_OWNER, unlimited)] {
+            operator
+                .set_terms(v1::SetTermsRequest { owner: owner.into(), terms: Some(terms), ..Default::default() })
+                .await?;
+        }
     }
-    if let Some(change) = setup.terms_change {
-        operator.set_terms(change).await?;
-    }
-    let open = open_items(operator).await?;
-    ensure!(open.is_empty(), "these items are still open: {open:?}");
+    operator.update_cluster_settings(request).await?;
     Ok(())
 }
 
-/// The items of the set-up that the cluster still recommends, or for which it misses the track register.
-pub(super) async fn open_items(operator: &Client) -> anyhow::Result<Vec<String>> {
-    let setup = operator.get_setup(v1::GetSetupRequest { currency: CURRENCY.into() }).await?;
-    let open = setup.items.into_iter().filter(|item| item.is_included || item.name == "own-tracks");
-    Ok(open.map(|item| item.name).collect())
-}
-
 /// Returns the label's access token.
-async fn add_owners(operator: &Client) -> anyhow::Result<String> {
-    let unlimited = v1::OwnerTerms { credit_limit_micros: Some(-1), max_campaigns: Some(0), ..Default::default() };
-    operator
-        .set_terms(v1::SetTermsRequest { owner: LARGE_OWNER.into(), terms: Some(unlimited), ..Default::default() })
-        .await?;
-
+async fn add_owner(operator: &Client) -> anyhow::Result<String> {
     let terms = Some(v1::OwnerTerms { max_opt_in_tracks: Some(1), ..Default::default() });
     let mut attempt = 0;
     until(async || {

@@ -1427,9 +1427,12 @@ pub struct ClusterSettings {
     /// The limit on the displaced share. Not set means 0.25. Feature level 6.
     #[prost(double, optional, tag = "15")]
     pub displaced_share_limit: ::core::option::Option<f64>,
-    /// The items of the set-up that an operator has declined. Feature level 6.
-    #[prost(string, repeated, tag = "16")]
-    pub declined_setup: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The frequency cap of campaigns that do not set their own, or 0. Feature level 9.
+    #[prost(uint64, tag = "17")]
+    pub frequency_cap: u64,
+    /// Whether labels always have terms, a credit limit and no tracks of others. Feature level 9.
+    #[prost(bool, tag = "18")]
+    pub restrict_labels: bool,
 }
 /// The surfaces that requests for offers or slots have named. Nodes share it as the directory's setting "surfaces".
 /// Feature level 4.

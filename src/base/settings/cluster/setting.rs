@@ -16,24 +16,7 @@ use andante_cluster::directory::MAX_NODES;
 /// The most surfaces in one setting.
 const SURFACES_MAX: usize = 1_024;
 
-/// The names of the things that a cluster should have set up, in the order in which they are listed.
-pub const SETUP_ITEMS: [&str; 13] = [
-    "security",
-    "currency",
-    "terms",
-    "credit-limit",
-    "own-tracks",
-    "frequency-cap",
-    "listener-cost",
-    "late-window",
-    "opt-ins",
-    "backup",
-    "alerts",
-    "zones",
-    "certificate",
-];
-
-/// Declares the cluster settings. Each has its help text, type and default, and the columns of [`ClusterSetting`].
+/// Declares the cluster settings. Each has its help text, its type, the value that its absence means, and the columns of [`ClusterSetting`].
 /// `configured` names the field of a node's `Settings` from which a new cluster takes the value, if there is one.
 macro_rules! cluster_settings {
     ($(
@@ -49,7 +32,7 @@ macro_rules! cluster_settings {
             $($(#[doc = $doc])+ pub $field: $type,)+
         }
 
-        /// The values of a cluster that is not configured otherwise.
+        /// The value of each setting that is absent.
         pub(super) const DEFAULT: ClusterSettings = ClusterSettings { $($field: $default,)+ };
 
         impl ClusterSettings {
@@ -137,8 +120,6 @@ pub enum Kind {
     Switch,
     /// Names of zones.
     Zones,
-    /// Some of the [`SETUP_ITEMS`].
-    SetupItems,
     /// A [`Currency`].
     Currency,
 }
@@ -221,18 +202,6 @@ impl ClusterSetting {
                     None => return Ok(()),
                 }
             }
-            (Kind::SetupItems, Value::Zones(names)) => {
-                match names
-                    .iter()
-                    .enumerate()
-                    .find(|(at, name)| !SETUP_ITEMS.contains(&&***name) || names[..*at].contains(name))
-                {
-                    Some((_, name)) => {
-                        format!("\"{name:.40}\" is unknown or listed twice. The items are {}", SETUP_ITEMS.join(", "))
-                    }
-                    None => return Ok(()),
-                }
-            }
             (_, Value::Zones(zones)) if zones.len() > MAX_NODES => {
                 format!("must have at most {MAX_NODES} zones, but has {}", zones.len())
             }
@@ -267,7 +236,7 @@ pub enum Value {
     BySurface(BySurface),
     /// True or false.
     Switch(bool),
-    /// Names of zones, or of the items of the set-up.
+    /// Names of zones.
     Zones(Vec<String>),
     /// A currency.
     Currency(Currency),

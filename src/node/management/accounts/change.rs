@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::record_of;
 use crate::{
     Management, ReadError, WriteError,
+    requests::error::ApiError,
     shard_client::{RETRY, RETRY_AFTER_MS, pause},
 };
 
@@ -85,6 +86,26 @@ impl Management {
             }
         }
         Err(unchanged("other changes of the owner's account kept interfering").into())
+    }
+
+    /// Gives an owner with an access token or a sign-on group what every label must have, unless it has that. The limit is
+    /// in the label's own account, because a default limit would also bind staff who book for other owners.
+    pub(crate) async fn begin_as_label(&self, owner: &str, deadline: Instant) -> Result<(), ApiError> {
+        let record = self.accounts.record(owner);
+        let default_limit_micros = self.default_limit_micros();
+        let has_all = record.terms.is_some() && record.limit_micros.or(default_limit_micros).is_some();
+        if has_all || !self.cluster_settings().restrict_labels {
+            return Ok(());
+        }
+        let begin = |edit: &mut Edit| {
+            edit.begin_as_label(default_limit_micros);
+            Ok(())
+        };
+        match Box::pin(self.change_account(Target::of(&record.name), deadline, &begin)).await {
+            // What the caller has asked for is surely not done.
+            Err(ApiError::Write(error @ WriteError::Unknown)) => Err(unchanged(error).into()),
+            result => result,
+        }
     }
 
     /// Changes a record in the directory.

@@ -100,12 +100,16 @@ impl Chore for Closing {
         if !is_used || management.topology.clock.wall_ms() < due_ms + OVERDUE_AFTER_MS {
             return None;
         }
+        let month = calendar::date(day).strftime("%Y-%m");
+        if !management.has_currency() {
+            let text = format!("closing the month {month} is overdue: the cluster has no currency");
+            return Some(Kind::MonthOverdue.remark(text, "andante cluster setup"));
+        }
         let cause = match &self.result {
             _ if management.closing_ms().is_none_or(|now_ms| now_ms < due_ms) => "the clock is not confirmed",
             Err(cause) => cause,
             Ok(()) => "a shard still accepts its late plays, as it does for some minutes after an outage",
         };
-        let month = calendar::date(day).strftime("%Y-%m");
         Some(Kind::MonthOverdue.remark(format!("closing the month {month} is overdue: {cause}"), ""))
     }
 }

@@ -8,7 +8,7 @@ use andante_api::{
     minor_unit,
     v1::{GetReportResponse, ReportDimension, ReportRow, ReportSummary},
 };
-use andante_base::{calendar, feature, owners, work::checkpoint};
+use andante_base::{calendar, feature, owners, settings::Currency, work::checkpoint};
 use andante_campaign::{
     proto::StatementPart,
     request::admits,
@@ -54,10 +54,17 @@ fn days(days: RangeInclusive<u32>) -> Option<Days> {
 
 impl Management {
     /// The time that decides which months are final. It is `None` if this node's clock is not trusted and verified, or
-    /// if the cluster has no accounts yet.
+    /// if the cluster has no accounts or no currency yet. Naming a currency changes a month's rounded amount.
     pub(super) fn closing_ms(&self) -> Option<u64> {
         let clock = &self.topology.clock;
-        clock.verified_ms().filter(|_| clock.trusted() && self.has_accounts())
+        if !clock.trusted() || !self.has_accounts() || !self.has_currency() {
+            return None;
+        }
+        clock.verified_ms()
+    }
+
+    pub(crate) fn has_currency(&self) -> bool {
+        self.cluster_settings().currency != Currency::UNNAMED
     }
 
     /// The decimals to which months are rounded. They stay exact below feature level 7, and while the currency has no name.

@@ -44,6 +44,7 @@ pub async fn adjust(
     bad.check((1..=MICROS_MAX).contains(&amount_micros.unsigned_abs()), || "amount_micros".into(), why);
     bad.finish().map_err(ApiError::Invalid)?;
     management.require_level(feature::JOURNAL, "adjustments")?;
+    management.check_spelling(&owner, deadline).await?;
     let author = caller.author.unwrap_or_default().name;
     let at_ms = management.agreed_ms();
     match management

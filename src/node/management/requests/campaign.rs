@@ -300,7 +300,7 @@ pub async fn update(
     let (new, expected) = validate::update(request).map_err(ApiError::Invalid)?;
     let paths = mask::campaign_paths(request.update_mask.as_ref()).map_err(ApiError::Invalid)?;
     let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))), caller: Some(&caller) };
-    let admission = Admission::new(management, &caller);
+    let admission = Admission::in_batch(management, &caller, &request.batch_id);
     let mut tries = 0;
     loop {
         tries += 1;

@@ -25,7 +25,10 @@ use futures::{
     stream::{self, BoxStream},
 };
 use prost::Message as _;
-use tokio::time::{Duration, Instant};
+use tokio::{
+    sync::Mutex,
+    time::{Duration, Instant},
+};
 use tonic::Status;
 use tonic_types::StatusExt as _;
 use xxhash_rust::xxh3::xxh3_64;
@@ -55,6 +58,8 @@ const REMEMBERED_MAX: usize = 1 << 20;
 /// Tries per campaign while it can't be read or written, or the outcome is unknown, and the longest wait between them.
 const TRIES: u32 = 8;
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// How often new campaigns are reserved together while the counts of other callers fence them.
+const RESERVATIONS_MAX: u32 = 3;
 
 /// Result for one campaign.
 #[derive(Debug, Clone, PartialEq)]
@@ -85,11 +90,20 @@ struct Job<'a> {
     /// Whether the import changes anything. Otherwise it is only checked.
     writes: bool,
     deadline: Instant,
+    /// One part at a time creates campaigns under credit limits, because its counts would fence the writes of another.
+    reserving: Mutex<()>,
 }
 
 impl<'a> Job<'a> {
     fn new(management: &'a Management, caller: &'a Caller, writes: bool, deadline: Instant) -> Self {
-        Self { management, caller, admission: Admission::new(management, caller), writes, deadline }
+        Self {
+            management,
+            caller,
+            admission: Admission::new(management, caller),
+            writes,
+            deadline,
+            reserving: Mutex::new(()),
+        }
     }
 }
 
@@ -209,7 +223,7 @@ async fn import_part(
 }
 
 /// Creates the valid ones of the campaigns that are not `there`. Returns the results by position; those that somebody
-/// else created meanwhile have none, and neither have those that need a reservation.
+/// else created meanwhile have none, and neither have those that their owner's credit does not cover.
 async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadError>]) -> HashMap<usize, Imported> {
     let Job { management, caller, ref admission, deadline, .. } = *job;
     // Each campaign remembers its own requests: one id serves all.
@@ -228,40 +242,98 @@ async fn create(job: &Job<'_>, records: &[Record], there: &[Result<Named, ReadEr
     let given: Vec<&v1::CampaignSpec> = new.iter().map(|(_, given)| *given).collect();
     let until = deadline.min(Instant::now() + try_for(management));
     let Ok(lookup) = Box::pin(admission.look_up_many(&given, until)).await else { return HashMap::new() };
-    let mut positions = Vec::new();
-    let mut campaigns = Vec::new();
+    let mut free = Vec::new();
+    let mut limited = Vec::new();
     let mut warnings = HashMap::new();
     for (position, given) in new {
         checkpoint().await;
         let edit = Box::pin(admission.prepare(Draft { lookup: Some(&lookup), ..Draft::new(given) }, deadline)).await;
-        if let Ok(Verdict { spec, admitted: Ok(()), track_warnings, .. }) = edit.and_then(|edit| edit.verdict)
-            && admission.booking(None, &spec).is_none()
-        {
+        if let Ok(Verdict { spec, admitted: Ok(()), track_warnings, .. }) = edit.and_then(|edit| edit.verdict) {
             warnings.insert(position, track_warnings);
-            positions.push(position);
-            campaigns.push((request_id.clone(), spec));
+            if admission.booking(None, &spec).is_some() {
+                limited.push((position, spec));
+            } else {
+                free.push((position, spec));
+            }
         }
     }
+    let mut written = write_new(job, &request_id, None, free).await;
+    written.extend(Box::pin(reserve_and_write(job, &request_id, limited)).await);
     let mut results = HashMap::new();
+    for (position, result) in written {
+        match result {
+            Ok(()) => drop(results.insert(position, Imported::Created.with_warnings(&warnings[&position]))),
+            Err(WriteError::Refused { refusal: proto::Refusal::AlreadyExists | proto::Refusal::Fenced, .. }) => {}
+            Err(error) => drop(results.insert(position, failed(error.into()))),
+        }
+    }
+    results
+}
+
+/// A new campaign, with the position of its record in the part.
+type NewCampaign = (usize, proto::Spec);
+/// The results of writes, by those positions.
+type Written = HashMap<usize, Result<(), WriteError>>;
+
+/// Creates those of the campaigns that fit their owners' credit and quota. The others get no result.
+async fn reserve_and_write(job: &Job<'_>, request_id: &str, mut campaigns: Vec<NewCampaign>) -> Written {
+    let mut results = Written::new();
+    for _ in 0..RESERVATIONS_MAX {
+        if campaigns.is_empty() {
+            break;
+        }
+        let _turn = job.reserving.lock().await;
+        let mut positions = Vec::new();
+        let mut bookings = Vec::new();
+        for (position, spec) in &campaigns {
+            if let Some(booking) = job.admission.booking(None, spec) {
+                positions.push(*position);
+                bookings.push(booking);
+            }
+        }
+        let until = job.deadline.min(Instant::now() + try_for(job.management));
+        let mut stamps = HashMap::new();
+        for (position, stamp) in positions.into_iter().zip(job.admission.reserve_many(&bookings, until).await) {
+            stamps.extend(stamp.map(|stamp| (position, stamp)));
+        }
+        campaigns.retain(|(position, _)| stamps.contains_key(position));
+        // A lower stamp is always safe, because every fence that stops the true one stops it too.
+        let lowest = stamps.values().min().copied();
+        results.extend(write_new(job, request_id, lowest, campaigns.clone()).await);
+        for (position, spec) in &campaigns {
+            if results[position].is_err() {
+                job.admission.note_unused(spec, stamps[position]);
+            }
+        }
+        campaigns.retain(|(position, _)| {
+            matches!(results[position], Err(WriteError::Refused { refusal: proto::Refusal::Fenced, .. }))
+        });
+    }
+    results
+}
+
+/// Writes new campaigns with one command for each shard, and repeats those whose result is not final.
+async fn write_new(job: &Job<'_>, request_id: &str, stamp: Option<u64>, new: Vec<NewCampaign>) -> Written {
+    let Job { management, deadline, .. } = *job;
+    let caller = Caller { stamp, ..job.caller.clone() };
+    let (mut positions, mut campaigns): (Vec<usize>, Vec<(String, proto::Spec)>) =
+        new.into_iter().map(|(position, spec)| (position, (request_id.to_owned(), spec))).unzip();
+    let mut results = Written::new();
     for tries in 1.. {
         let until = deadline.min(Instant::now() + try_for(management));
-        let created = management.campaigns.create_many(&campaigns, Some(caller), until).await;
+        let created = management.campaigns.create_many(&campaigns, Some(&caller), until).await;
         let may_repeat = tries < TRIES && Instant::now() < deadline;
         let mut wait_ms = 0;
         let mut again = (Vec::new(), Vec::new());
         for ((position, campaign), created) in positions.into_iter().zip(campaigns).zip(created) {
-            match created {
-                Ok(()) => drop(results.insert(position, Imported::Created.with_warnings(&warnings[&position]))),
-                Err(WriteError::Refused { refusal: proto::Refusal::AlreadyExists, .. }) => {}
-                Err(error) => match wait_to_write_ms(&error) {
-                    Some(this_ms) if may_repeat => {
-                        wait_ms = wait_ms.max(this_ms);
-                        again.0.push(position);
-                        // With the same id: its outcome may be unknown.
-                        again.1.push(campaign);
-                    }
-                    _ => drop(results.insert(position, failed(error.into()))),
-                },
+            match created.as_ref().err().and_then(wait_to_write_ms) {
+                Some(this_ms) if may_repeat => {
+                    wait_ms = wait_ms.max(this_ms);
+                    again.0.push(position);
+                    // With the same id: its outcome may be unknown.
+                    again.1.push(campaign);
+                }
+                _ => drop(results.insert(position, created)),
             }
         }
         (positions, campaigns) = again;
@@ -357,7 +429,7 @@ async fn try_import(
     request: &v1::ImportCampaignsRequest,
     there: Option<Named>,
 ) -> Result<Option<Imported>, ApiError> {
-    let Job { management, caller, ref admission, writes, deadline } = *job;
+    let Job { management, caller, ref admission, writes, deadline, .. } = *job;
     use proto::Refusal::{AlreadyExists, NotFound, StaleRevision};
     let now_ms = management.agreed_ms();
     let try_for = try_for(management);
@@ -536,8 +608,8 @@ fn why_closed(phase: CampaignPhase) -> Option<String> {
     Some(format!("the campaign exists, but {why}"))
 }
 
-/// An existing campaign with the settings that a record gives. A start, a hold time and a late window that are left to
-/// the server keep their values, because their defaults may have been others at the creation.
+/// An existing campaign with the settings that a record gives. A start, a hold time, a late window and a frequency cap
+/// that are left to the server keep their values, because their defaults may have been others at the creation.
 pub(super) fn given_settings(
     request: &v1::ImportCampaignsRequest,
     wire: &v1::CampaignSpec,
@@ -557,6 +629,10 @@ pub(super) fn given_settings(
         }
     }
     merged.late_window_ms.get_or_insert(old.late_window_ms);
+    if merged.frequency_cap.is_none() && merged.frequency_window_ms == 0 {
+        merged.frequency_window_ms = old.frequency_window_ms;
+    }
+    merged.frequency_cap.get_or_insert(old.frequency_cap);
     Ok(spec::to_wire(&spec::from_wire(&merged, now_ms).map_err(ApiError::Invalid)?))
 }
 

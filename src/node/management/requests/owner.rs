@@ -53,7 +53,7 @@ pub async fn get(
     let name = name(&request.owner)?;
     check_owner("owner", &name, &caller)?;
     begin(management, deadline).await?;
-    management.accounts.catch_up(management.accounts.shard_of(&name), deadline).await?;
+    Box::pin(admission::Admission::new(management, &caller).catch_up(&name, deadline)).await?;
     let mut owner = shown(management, &name);
     if !caller.owners.is_empty() {
         owner.suspension_reason.clear();
@@ -87,6 +87,7 @@ pub async fn set_credit_limit(
     }
     let by = &caller.author.unwrap_or_default().name;
     begin(management, deadline).await?;
+    management.check_spelling(&name, deadline).await?;
     let mut record = management.current_record(&name, deadline).await?;
     let mut owed_micros = 0;
     if limit_micros.is_some() {
@@ -97,8 +98,10 @@ pub async fn set_credit_limit(
         owed_micros =
             record.closed_micros + management.owed(&record, record.closed_until_day, now_ms, deadline).await?.sum();
     }
+    let restricts_labels = management.cluster_settings().restrict_labels;
     let set = |edit: &mut Edit| {
-        Ok::<_, ApiError>(edit.set_credit(limit_micros, management.default_limit_micros(), owed_micros))
+        let default_limit_micros = management.default_limit_micros();
+        Ok::<_, ApiError>(edit.set_credit(limit_micros, default_limit_micros, owed_micros, restricts_labels))
     };
     let cancelled_payments_micros =
         management.change_account(Target { author: by, ..Target::of(&name) }, deadline, &set).await?;
@@ -124,6 +127,7 @@ pub async fn record_payment(
     let by = &caller.author.unwrap_or_default().name;
     check_reason("reference", &reference)?;
     begin(management, deadline).await?;
+    management.check_spelling(&name, deadline).await?;
     if corrects {
         management.require_level(feature::ACCOUNTS, "corrections of payments")?;
     }
@@ -161,6 +165,7 @@ pub async fn set_suspension(
     begin(management, deadline).await?;
     if suspended {
         check_reason("reason", &reason)?;
+        management.check_spelling(&name, deadline).await?;
     }
     let reason = if suspended { reason } else { String::new() };
     let suspension = Suspension { is_suspended: suspended, reason, author: by.clone(), at_ms: management.agreed_ms() };
@@ -216,7 +221,7 @@ async fn begin(management: &Management, deadline: Instant) -> Result<(), ApiErro
 }
 
 /// The default terms, as this node knows them.
-pub fn defaults(management: &Management) -> v1::Owner {
+fn defaults(management: &Management) -> v1::Owner {
     shown(management, DEFAULTS)
 }
 
@@ -235,7 +240,7 @@ fn described(management: &Management, record: OwnerRecord, defaults: &OwnerRecor
         .map(|_| OwnerTerms { credit_limit_micros: record.limit_micros, ..OwnerTerms::default() }));
     let credit_micros = record.credit_micros(defaults.limit_micros);
     v1::Owner {
-        terms: terms::in_force(own, defaults.own_terms(), management.cluster_settings().late_window_ms),
+        terms: terms::in_force(own, defaults.own_terms(), &management.cluster_settings()),
         own_terms: record.own_terms(),
         terms_etag: terms_etag(record.own_terms()),
         credit_limit_micros: credit_micros.map(|micros| micros.max(0).cast_unsigned()),

@@ -62,9 +62,15 @@ pub async fn run(
         summary.may_be_incomplete |= !statement.is_preserved && statement::may_have_expired(first, now_ms);
         let finality = statement::finality(last, summary.final_from_ms, now_ms);
         [summary.first_day, summary.last_day] = [first, last].map(|day| calendar::date(day).to_string());
+        // A month is not closed without a currency, so its statement can still change.
+        let is_month = calendar::month(first) == (first..=last);
+        let lacks_currency = is_month && !statement.is_preserved && !management.has_currency();
         // A campaign's labels can change at any time, so a sum by label is never final.
-        (summary.is_final, summary.final_from_ms) =
-            if request.label.is_empty() { (finality.is_final, finality.from_ms) } else { (false, 0) };
+        (summary.is_final, summary.final_from_ms) = if request.label.is_empty() {
+            (finality.is_final && !lacks_currency, finality.from_ms)
+        } else {
+            (false, 0)
+        };
     }
     summary.label.clone_from(&request.label);
     let mut summary = Some(summary);

@@ -8,7 +8,7 @@ use andante_base::{
 use tokio::time::Instant;
 
 use super::{error::ApiError, owner::token_warnings};
-use crate::Management;
+use crate::{Management, owner_names::Spelling};
 
 /// Checks the request for a token. Returns the token to create, and the warnings for its creator.
 pub async fn prepare(
@@ -32,7 +32,14 @@ pub async fn prepare(
     let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
     let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
     new.check()?;
+    let spelling = Spelling::default();
+    for owner in &new.owners {
+        Box::pin(spelling.check(management, "owners", owner, deadline)).await?;
+    }
     let warnings = token_warnings(management, roles, &new.owners, deadline).await;
+    for owner in &new.owners {
+        management.begin_as_label(owner, deadline).await?;
+    }
     Ok((new, warnings))
 }
 

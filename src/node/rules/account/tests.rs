@@ -58,11 +58,11 @@ fn a_limit_among_the_terms_keeps_payments_and_counts_earlier_debts() {
 #[test]
 fn set_credit_cancels_payments_and_ignores_the_debts_from_before_the_first_limit() {
     let mut account = Kept::default();
-    assert_eq!(account.change(0, |edit| edit.set_credit(Some(5_000), None, 10_000)), 0);
+    assert_eq!(account.change(0, |edit| edit.set_credit(Some(5_000), None, 10_000, false)), 0);
     assert_eq!((account.pay("a", 700, false), account.free(10_400)), (Ok(false), Some(5_300)));
-    assert_eq!(account.change(0, |edit| edit.set_credit(Some(8_000), None, 10_400)), 700);
+    assert_eq!(account.change(0, |edit| edit.set_credit(Some(8_000), None, 10_400, false)), 700);
     assert_eq!((account.free(10_400), account.balance()), (Some(7_600), -700));
-    account.change(0, |edit| edit.set_credit(None, Some(1), 0));
+    account.change(0, |edit| edit.set_credit(None, Some(1), 0, false));
     assert_eq!(account.record.credit_micros(Some(1)), None, "no limit overrides the default one");
     account.set_limit(0);
     assert_eq!(account.free(10_400), Some(-9_700));

@@ -109,18 +109,6 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
         .await
     }
 
-    async fn get_setup(&self, request: Request<v1::GetSetupRequest>) -> Result<Response<v1::GetSetupResponse>, Status> {
-        let api = &*self.0;
-        let (metadata, _, request) = request.into_parts();
-        api.answer(Method::GetSetup, &metadata, "", |deadline| async move {
-            let currency = accounts::known_currency(request.currency)?;
-            api.require_level(andante_base::feature::OWNER_TERMS, "the recommendations for the set-up")?;
-            api.node.catch_up(deadline).await;
-            Ok(api.node.setup(currency))
-        })
-        .await
-    }
-
     async fn plan_operation(
         &self,
         request: Request<v1::PlanOperationRequest>,

@@ -298,7 +298,8 @@ mod tests {
             displaced_share_limit: 0.25,
             balance_after_ms: 0,
             leader_zones: Vec::new(),
-            declined_setup: Vec::new(),
+            frequency_cap: 0,
+            restrict_labels: false,
         },
         revision: 7,
     };
@@ -327,7 +328,8 @@ mod tests {
             displaced_share_limit: 0.5,
             balance_after_ms: 600_000,
             leader_zones: vec!["east".into()],
-            declined_setup: vec!["zones".into()],
+            frequency_cap: 5,
+            restrict_labels: true,
         };
         let versioned = VersionedSettings { settings: settings.clone(), revision: 7 };
         assert_eq!(find(&holding(encode(settings.clone())), DEFAULT.settings).expect("decodes"), Some(versioned));

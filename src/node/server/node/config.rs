@@ -10,7 +10,6 @@ use std::{
 use andante_actor::shard::BookObserver;
 use andante_base::{feature::FEATURE_LEVEL, settings::Settings};
 use andante_cluster::host::{HostConfig, Join};
-use andante_status::setup::Ports;
 use tokio::runtime::Handle;
 
 /// Configuration of a node.
@@ -28,8 +27,6 @@ pub struct NodeConfig {
     pub set_keys: BTreeSet<String>,
     /// The whole configuration by key, as text without secrets. The node only passes it on for bug reports.
     pub described: BTreeMap<String, String>,
-    /// How the ports are configured. The node only uses it for the list of what is not set up.
-    pub ports: Ports,
     /// The other nodes.
     pub peers: PeerConfig,
     /// Feature level of the node, at most [`FEATURE_LEVEL`]. With a lower one it behaves like an older program towards
@@ -62,7 +59,6 @@ impl NodeConfig {
             settings: Settings::default(),
             set_keys: BTreeSet::new(),
             described: BTreeMap::new(),
-            ports: Ports::default(),
             peers: PeerConfig::default(),
             feature_level: FEATURE_LEVEL,
             commit: "",

@@ -92,6 +92,11 @@ pub enum RotateError {
     Setting(#[from] SettingError),
 }
 
+/// Whether the cluster has token keys, which its first start creates.
+pub(super) fn exist(directory: &Directory) -> bool {
+    directory.settings.contains_key(SETTING)
+}
+
 /// Reads the keys. Creates the first one if there is none.
 pub(super) async fn load_or_create(
     host: &Host,

@@ -124,7 +124,6 @@ pub struct Node {
     time_file: Arc<verified_time::TimeFile>,
     recorder: Arc<Recorder>,
     shared_status: status::SharedStatus,
-    ports: andante_status::setup::Ports,
     access: Arc<Access>,
     rng: Arc<dyn Rng>,
     /// The node is stopping, and hands over its shards or has done so.

@@ -12,7 +12,7 @@ use andante_actor::{
 use andante_base::{
     access::Access,
     clock::NodeClock,
-    feature::{CLUSTER_SETTINGS, FORECASTS},
+    feature::{CLUSTER_SETTINGS, FORECASTS, SAFE_DEFAULTS},
     metrics::Metrics,
     settings::{Settings, SettingsInForce},
     work::Workload,
@@ -156,7 +156,6 @@ impl Node {
             access,
             rng: env.rng,
             shared_status: Default::default(),
-            ports: config.ports,
             leaving: AtomicBool::new(false),
         };
         // A node that was killed just after it joined may have an old directory that lists only the first node.
@@ -256,7 +255,13 @@ async fn load_from_directory(
     deadline: Instant,
 ) -> anyhow::Result<(SettingsInForce, Arc<NodeClock>, TokenKeys, Arc<Access>)> {
     let cluster_settings = if config.feature_level >= CLUSTER_SETTINGS {
-        SettingsInForce::new(cluster_settings::load_or_create(host, config.settings.cluster(), deadline).await?)
+        // A cluster of feature level 1 has no settings either, but it has token keys.
+        let is_new = !keys::exist(&host.directory().borrow());
+        let mut configured = config.settings.cluster();
+        if is_new && config.feature_level >= SAFE_DEFAULTS {
+            configured = configured.with_safe_defaults();
+        }
+        SettingsInForce::new(cluster_settings::load_or_create(host, configured, deadline).await?)
     } else {
         SettingsInForce::fixed(config.settings.cluster())
     };

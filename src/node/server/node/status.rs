@@ -1,10 +1,8 @@
 //! The cluster's status, from the reports of all nodes.
 
 use andante_api::v1;
-use andante_base::settings::Currency;
 use andante_cluster::{NodeId, directory::Directory, placement::fitness::is_only_slow};
 use andante_macros::boxed;
-use andante_management::requests::owner;
 use andante_status::{self as status, Condition, Reports, Seen, Stuck};
 use tokio::{
     sync::Mutex,
@@ -124,23 +122,7 @@ impl Node {
             now_ms: self.now_ms(),
             unverified_hours: verified_time::unverified_hours(&self.clock),
         });
-        let open_setup_items = self.setup(Currency::UNNAMED).items.iter().filter(|item| !item.declined).count() as u32;
-        v1::GetClusterStatusResponse { backups: self.backups(), open_setup_items, ..judged }
-    }
-
-    /// What is not set up yet. `currency` is the one to recommend.
-    pub(crate) fn setup(&self, currency: Currency) -> v1::GetSetupResponse {
-        let directory = self.host.directory().borrow().clone();
-        status::setup::judge(&status::setup::Facts {
-            directory: &directory,
-            settings: &self.versioned_cluster_settings(),
-            defaults: &owner::defaults(&self.management),
-            has_register: self.management.register.may_have_register(),
-            has_backups: !self.backups().is_empty(),
-            ports: self.ports,
-            shows_own_authority: self.access.shown_certificate().is_some_and(|it| it.authority_revision.is_some()),
-            currency,
-        })
+        v1::GetClusterStatusResponse { backups: self.backups(), ..judged }
     }
 
     /// The replicas that lack entries and don't get them. At any moment some lack a few, and have them a moment later.

@@ -169,14 +169,14 @@ impl Showcase {
         Ok(())
     }
 
-    /// Does what `andante cluster setup` does. The data is deleted at the end, so backups are declined.
     async fn set_up(&self) -> Result<(), CallError> {
-        let recommended = self.client.get_setup(v1::GetSetupRequest { currency: "EUR".into() }).await?;
-        let mut settings = recommended.settings_change.unwrap_or_default();
-        settings.settings.get_or_insert_default().declined_setup.push("backup".into());
-        settings.update_mask.get_or_insert_default().paths.push("declined_setup".into());
-        self.client.update_cluster_settings(settings).await?;
-        self.client.set_terms(recommended.terms_change.unwrap_or_default()).await.map(drop)
+        let settings = Some(v1::ClusterSettings { currency: "EUR".into(), ..Default::default() });
+        let mut request = v1::UpdateClusterSettingsRequest { settings, ..Default::default() };
+        request.update_mask.get_or_insert_default().paths.push("currency".into());
+        self.client.update_cluster_settings(request).await?;
+        // The sample labels have no access tokens, so only the default terms bind them.
+        let terms = Some(v1::OwnerTerms { credit_limit_micros: Some(0), ..Default::default() });
+        self.client.set_terms(v1::SetTermsRequest { terms, ..Default::default() }).await.map(drop)
     }
 
     /// Lets the first node lead all its shards, so that a rebalance has something to do.

@@ -123,7 +123,6 @@ impl Release {
             budget_micros: plays * price_micros,
             price_micros,
             expected_billable_share: 0.5,
-            frequency_cap: 3,
             frequency_window_ms: DAY_MS,
             ..CampaignSpec::default()
         };

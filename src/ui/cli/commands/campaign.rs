@@ -418,7 +418,7 @@ mod tests {
             relevance_floor: 0.375,
             relative_floor: 1.25,
             boost_cap: 0.625,
-            frequency_cap: 2,
+            frequency_cap: Some(2),
             frequency_window_ms: 86_400_000,
             ..Default::default()
         };

@@ -143,12 +143,10 @@ enum Command {
     #[command(after_help = "Examples:
   andante cluster events --last 20")]
     Events(operation::Events),
-    /// List what is not set up yet, and apply the recommended values.
-    ///
-    /// Each item has its risk and its remedy. The exit code is 0 even if items stay open.
+    /// Set the currency, and give a cluster from before version 0.9.0 the defaults of a new one.
     #[command(after_help = "Examples:
   andante cluster setup
-  andante cluster setup --currency EUR --decline zones --yes")]
+  andante cluster setup --currency EUR --yes")]
     Setup(setup::Args),
     /// Show or change the settings that all nodes share. A change needs no restart.
     #[command(after_help = "Examples:

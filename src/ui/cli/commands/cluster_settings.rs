@@ -29,7 +29,7 @@ pub(crate) struct Args {
 }
 
 /// A setting with its new value. The server checks the limits.
-type Change = (&'static ClusterSetting, Value);
+pub(super) type Change = (&'static ClusterSetting, Value);
 
 /// A known key with its value.
 fn pair(text: &str) -> Result<Change, String> {
@@ -50,11 +50,8 @@ fn pair(text: &str) -> Result<Change, String> {
         Kind::Share | Kind::ShareOrNone => typed::share(value).map(Value::Share),
         Kind::BySurface if is_none || value.is_empty() => Ok(Value::BySurface(BySurface::new())),
         Kind::BySurface => by_surface(value).map(Value::BySurface),
-        Kind::Zones | Kind::SetupItems => {
-            Ok(Value::Zones(if is_none { Vec::new() } else { andante_files::value::list(value) }))
-        }
-        Kind::CountOrNone(_) if is_none => Ok(Value::Whole(0)),
-        Kind::CountOrNone(_) => typed::count(value).map(|count| Value::Whole(count.into())),
+        Kind::Zones => Ok(Value::Zones(if is_none { Vec::new() } else { andante_files::value::list(value) })),
+        Kind::CountOrNone(_) => typed::count_or_none(value).map(|count| Value::Whole(count.into())),
         Kind::Switch => match value.to_lowercase().as_str() {
             "true" | "on" | "yes" | "1" => Ok(Value::Switch(true)),
             "false" | "off" | "no" | "0" => Ok(Value::Switch(false)),
@@ -137,7 +134,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// The change that the flags ask for; `None`: none.
-fn change(set: &[Change], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
+pub(super) fn change(set: &[Change], etag: String) -> anyhow::Result<Option<v1::UpdateClusterSettingsRequest>> {
     if set.is_empty() {
         return Ok(None);
     }
@@ -274,7 +271,8 @@ mod tests {
             "skew_margin_ms": 8_000, "close_grace_ms": 0, "retry_window_ms": 600_000, "heal_after_ms": 0,
             "promoted_share": 0.25, "skip_margin": 0.3, "late_window_ms": 86_400_000, "currency": "EUR", "etag": "7",
             "listener_cost_limit": 0.0, "surface_cost_limits": {"mix": 0.02}, "listener_cap": 0, "protect_rivals": true,
-            "balance_after_ms": 0, "leader_zones": [], "displaced_share_limit": 0.25, "declined_setup": []
+            "balance_after_ms": 0, "leader_zones": [], "displaced_share_limit": 0.25, "frequency_cap": 0,
+            "restrict_labels": false
         });
         assert_eq!(json, expected);
     }

@@ -151,7 +151,7 @@ pub(crate) struct Args {
     /// most relevant ones.
     #[arg(long, requires_all = ["replay", "has_length"], conflicts_with_all = ["withhold_length", "slots", "situation"])]
     own_slate: bool,
-    /// Replay with the recommended set-up at several limits on listener cost, and write the results to this HTML file.
+    /// Replay with the default settings at several limits on listener cost, and write the results to this HTML file.
     /// Slates then have 10 tracks unless you give --slate-length.
     #[arg(long, value_name = "FILE", requires = "replay", conflicts_with_all = ["withhold_length", "slots"])]
     report: Option<PathBuf>,

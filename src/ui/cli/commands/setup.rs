@@ -2,27 +2,28 @@
 
 use std::process::ExitCode;
 
-use andante_api::v1::SetupItem;
-use andante_base::settings::SETUP_ITEMS;
+use andante_base::settings::{ClusterSettings, Currency, Value};
+use andante_client::Client;
 use andante_ui_shared::{
     connect::Common,
     failure::{Failure, REFUSED},
-    look::printable,
     output::Output,
-    setup::{self, Setup},
 };
-use clap::builder::PossibleValuesParser;
 use serde::Serialize;
+
+use super::cluster_settings::{self, Change};
+
+/// What the defaults do to the labels of an older cluster.
+const CONSEQUENCES: &str = "A label without a credit limit gets one of 0, and cannot promote registered tracks of other \
+    owners. It must give a campaign the late window and a frequency cap before that campaign can book more.";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The currency in which labels pay, such as EUR. By default, the command asks for it if the cluster has none.
     #[arg(long, value_name = "CODE")]
     currency: Option<String>,
-    /// Leave these items undone on purpose. This is saved at once, in the cluster setting declined_setup.
-    #[arg(long, value_name = "ITEM,...", value_delimiter = ',', value_parser = PossibleValuesParser::new(SETUP_ITEMS))]
-    decline: Vec<String>,
-    /// Apply the recommended values without asking. Without a terminal or this option, the command only shows them.
+    /// Change the settings of an older cluster without asking. Without a terminal or this option, the command only shows
+    /// the changes.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -30,72 +31,75 @@ pub(super) struct Args {
 }
 
 #[derive(Serialize)]
-struct Shown<'a> {
-    items: &'a [SetupItem],
-    misfit_count: u64,
-    /// Whether the items with `is_included` have been done.
+struct Shown {
+    currency: Currency,
+    /// The settings that lacked their defaults.
+    missing_defaults: Vec<&'static str>,
+    /// Whether those defaults are in force now.
     applied: bool,
 }
 
 pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let client = args.common.client()?;
     let output = Output::new(args.common.json);
-    if !args.decline.is_empty() {
-        setup::set_declined(&client, &args.decline, true).await?;
+    let read = client.cluster_settings().await?;
+    let settings = ClusterSettings::from(read.settings.unwrap_or_default());
+    let currency = chosen_currency(&args, settings.currency, output).await?;
+    let mut etag = read.etag;
+    if currency != settings.currency {
+        let setting = ClusterSettings::TABLE.iter().find(|setting| setting.name == "currency").expect("is a setting");
+        etag = update(&client, &[(setting, Value::Currency(currency))], etag).await?;
     }
-    let mut setup = Setup::read(&client, args.currency.as_deref().unwrap_or_default()).await?;
-    if setup.lacks_currency()
-        && !args.yes
-        && let Some(currency) =
-            output.ask("In which currency do labels pay, such as EUR? Press Enter to skip this.").await?
-    {
-        setup = Setup::read(&client, &currency).await?;
-    }
-    if let Some(wanted) = &args.currency {
-        let named = client.server_info().await?.currency;
-        if !named.is_empty() && !named.eq_ignore_ascii_case(wanted.trim()) {
-            let text = format!("the currency is already {named}. `andante cluster settings` can correct it");
-            return Err(Failure::new(REFUSED, text).into());
+
+    let missing = settings.missing_defaults();
+    let mut applied = false;
+    if !missing.is_empty() {
+        if !output.is_json() {
+            let values: Vec<String> =
+                missing.iter().map(|(setting, value)| format!("  {}={value}", setting.name)).collect();
+            Output::line(&format!("The cluster lacks these defaults:\n{}\n{CONSEQUENCES}", values.join("\n")))?;
         }
+        applied = args.yes || output.confirm("Apply them?".to_owned()).await? == Some(true);
     }
-    if !output.is_json() {
-        Output::line(&printable(&describe(&setup)))?;
-    }
-    let applied = setup.has_changes()
-        && (args.yes || output.confirm("Apply the recommended values?".to_owned()).await? == Some(true));
     if applied {
-        setup.clone().apply(&client).await?;
+        update(&client, &missing, etag).await?;
     }
-    let shown = Shown { items: setup.items(), misfit_count: setup.misfit_count, applied };
-    output.result(&shown, |_| verdict(&setup, applied))?;
+    let missing_defaults = missing.iter().map(|(setting, _)| setting.name).collect();
+    output.result(&Shown { currency, missing_defaults, applied }, describe)?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn describe(setup: &Setup) -> String {
-    let mut lines = Vec::new();
-    for (heading, is_included) in [("Recommended values", true), ("Left to you", false)] {
-        let items: Vec<_> = setup.items().iter().filter(|it| !it.declined && it.is_included == is_included).collect();
-        lines.extend((!items.is_empty()).then(|| format!("{heading}:")));
-        for SetupItem { name, risk, remedy, command, .. } in items {
-            lines.push(format!("  {name}\n    risk:   {risk}\n    remedy: {remedy}"));
-            lines.extend((!is_included && !command.is_empty()).then(|| format!("    next:   {command}")));
-        }
+/// The currency that the cluster should have. It stays unnamed if the operator gives none.
+async fn chosen_currency(args: &Args, named: Currency, output: Output) -> anyhow::Result<Currency> {
+    let mut code = args.currency.clone();
+    if code.is_none() && named == Currency::UNNAMED && !args.yes {
+        code = output.ask("In which currency do labels pay, such as EUR? Press Enter to skip this.").await?;
     }
-    let declined: Vec<&str> = setup.items().iter().filter(|item| item.declined).map(|item| &*item.name).collect();
-    lines.push(format!("Declined: {}", if declined.is_empty() { "none".to_owned() } else { declined.join(", ") }));
-    lines.extend(setup.misfit_warning().map(|warning| format!("warning: {warning}")));
-    lines.join("\n")
+    let Some(code) = code else { return Ok(named) };
+    let wanted = Currency::try_from(code.trim().to_owned())
+        .map_err(|why| Failure::new(REFUSED, format!("the currency {why}")))?;
+    if named != Currency::UNNAMED && named != wanted {
+        let text =
+            format!("the currency is already {}. `andante cluster settings` can correct it", String::from(named));
+        return Err(Failure::new(REFUSED, text).into());
+    }
+    Ok(wanted)
 }
 
-fn verdict(setup: &Setup, applied: bool) -> String {
-    let left = setup.items().iter().filter(|item| !item.declined && !item.is_included);
-    let left = match left.map(|item| &*item.name).collect::<Vec<_>>().join(", ") {
-        none if none.is_empty() => "The set-up is complete.".to_owned(),
-        names => format!("Still open: {names}. To leave an item undone, name it in --decline."),
+/// Changes some settings, unless another change came first. Returns the new etag.
+async fn update(client: &Client, changes: &[Change], etag: String) -> anyhow::Result<String> {
+    let request = cluster_settings::change(changes, etag)?.expect("there are changes");
+    Ok(client.update_cluster_settings(request).await?.etag)
+}
+
+fn describe(shown: &Shown) -> String {
+    let currency = match shown.currency {
+        Currency::UNNAMED => "No month can be closed until you set the currency with --currency.".to_owned(),
+        named => format!("The currency is {}.", String::from(named)),
     };
-    match (applied, setup.has_changes()) {
-        (true, _) => format!("The recommended values were applied. {left}"),
-        (false, true) => "The recommended values were not applied. To apply them, add --yes.".to_owned(),
-        (false, false) => left,
+    match (shown.missing_defaults.is_empty(), shown.applied) {
+        (true, _) => currency,
+        (false, true) => format!("{currency} The defaults were applied."),
+        (false, false) => format!("{currency} The defaults were not applied. To apply them, add --yes."),
     }
 }

@@ -103,9 +103,9 @@ pub(crate) struct SpecArgs {
     /// The highest promotion score that the campaign may give a track, at most 10. Default for a new campaign: 1.
     #[arg(long, value_name = "NUMBER", value_parser = value::decimal)]
     boost_cap: Option<f64>,
-    /// The most placements that one listener gets within the frequency window. Default for a new campaign: 0, which
-    /// means no limit.
-    #[arg(long, value_name = "N", value_parser = typed::count)]
+    /// The most placements that one listener gets within the frequency window, or `none`. Default for a new campaign:
+    /// the cluster's setting frequency_cap.
+    #[arg(long, value_name = "N", value_parser = typed::count_or_none)]
     frequency_cap: Option<u32>,
     /// The period that --frequency-cap applies to, from 1m to 7d. Default for a new campaign: 1d.
     #[arg(long = "frequency-window", alias = "frequency-window-ms", value_name = "TIME")]
@@ -234,7 +234,7 @@ impl SpecArgs {
             relevance_floor = self.relevance_floor;
             relative_floor = self.relative_floor;
             boost_cap = self.boost_cap;
-            frequency_cap = self.frequency_cap;
+            frequency_cap = self.frequency_cap.map(Some);
             frequency_window_ms = self.frequency_window_ms;
             expected_billable_share = self.expected_billable_share;
         }

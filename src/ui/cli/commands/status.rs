@@ -10,7 +10,7 @@ use andante_ui_shared::{
     connect::Common,
     failure::{DEGRADED, SHARDS_UNAVAILABLE},
     json,
-    look::{counted, mb, table},
+    look::{mb, table},
     output::Output,
     status::{
         FUNNEL_HEADERS, Reach, catalog, cordoned, directory_duty, funnel, leader, probe, remarks, replicas, with_shards,
@@ -157,14 +157,8 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
     let unspent = andante_ui_shared::status::unspent(status).map(|line| format!("{line}\n")).unwrap_or_default();
     // Scripts take the verdict of a cluster without problems from the last line.
-    let setup = match status.open_setup_items {
-        0 => String::new(),
-        count => {
-            format!("the set-up has {}, which `andante cluster setup` lists\n", counted(count.into(), "open item"))
-        }
-    };
     let verdict = format!(
-        "{nodes}\n{links}{shards}\n{funnels}{costs}{unspent}{setup}{}: {}",
+        "{nodes}\n{links}{shards}\n{funnels}{costs}{unspent}{}: {}",
         json::name(status.health()),
         status.verdict
     );

@@ -79,8 +79,8 @@ async fn data(visit: &Visit, name: &str) -> Result<serde_json::Value, Problem> {
 /// The values that an owner, or the default terms, have where they have none of their own.
 pub(super) async fn inherited(visit: &Visit, is_default: bool) -> Result<OwnerTerms, Problem> {
     let defaults = if is_default { None } else { Box::pin(terms::read(&visit.client, "")).await?.terms };
-    let standard = in_force(Some(OwnerTerms::default()), None, 0).unwrap_or_default();
-    Ok(defaults.unwrap_or(OwnerTerms { late_window_ms: None, ..standard }))
+    let standard = in_force(Some(OwnerTerms::default()), None, &Default::default()).unwrap_or_default();
+    Ok(defaults.unwrap_or(OwnerTerms { late_window_ms: None, max_frequency_cap: None, ..standard }))
 }
 
 async fn page(visit: &Visit, owner: &Owner, edited: Edited) -> Answer {

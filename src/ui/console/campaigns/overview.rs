@@ -2,7 +2,7 @@
 
 use andante_api::v1::{
     CampaignOrder, CampaignPhase, GetClusterStatusResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
-    Role, SetupItem,
+    Role,
 };
 use andante_ui_shared::{
     look::percent,
@@ -27,7 +27,6 @@ use crate::{
     cluster::service::{self, Funnels, Notices},
     fields::link,
     missing::{Missing, within},
-    setup,
     text::count,
     visit::{Answer, Section, Visit},
 };
@@ -40,8 +39,6 @@ struct Data {
     attention: Option<Listed>,
     running: Option<Listed>,
     missing: Vec<String>,
-    /// The open items of `andante cluster setup`.
-    setup: Vec<SetupItem>,
     /// The JSON of `andante report --by day`.
     days: Option<Report>,
     /// The JSON of `andante cluster status`, unless the visitor is a label.
@@ -53,9 +50,6 @@ struct Data {
 struct Page<'a> {
     may_edit: bool,
     service: Option<(Notices, Funnels)>,
-    /// The title and the risk of each thing that is not set up. The list is folded once campaigns run.
-    setup: Vec<(String, String)>,
-    has_campaigns: bool,
     missing: &'a [String],
     attention: Option<Attention>,
     /// The owners to which the visitor's token is bound, each with its link.
@@ -81,10 +75,9 @@ pub(super) async fn show(visit: Visit) -> Answer {
         ..Default::default()
     };
     let of_period = GetReportRequest { period: period::chosen(&visit.query), ..Default::default() };
-    let (cluster, days, setup, attention, running) = tokio::join!(
+    let (cluster, days, attention, running) = tokio::join!(
         within(PART_MAX, service::status(&visit)),
         within(PART_MAX, read_report(&visit, vec![ReportDimension::Day], of_period)),
-        Box::pin(setup::open_items(&visit)),
         within(PART_MAX, Listed::read_attention(&visit, "")),
         within(PART_MAX, Listed::read(&visit, request)),
     );
@@ -98,7 +91,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     };
     let mut missing = missing.into_messages();
     missing.extend(running.iter().chain(&attention).find_map(|listed| listed.missing(&visit)));
-    let data = Data { attention, running, missing, setup, days, cluster };
+    let data = Data { attention, running, missing, days, cluster };
     let currency = &visit.info.currency;
     let panels = |days: &Report| {
         [spend::spent_by_day(days, Unit::Money(currency)), spend::plays_by_day(days, "Opt-ins and goals")]
@@ -110,8 +103,6 @@ pub(super) async fn show(visit: Visit) -> Answer {
         panels: data.days.iter().flat_map(panels).flatten().collect(),
         service: data.cluster.as_ref().map(|status| (Notices::new(status), Funnels::new(status))),
         may_edit: visit.may(Role::Campaign),
-        setup: data.setup.iter().map(|item| (setup::title(item), item.risk.clone())).collect(),
-        has_campaigns: data.running.as_ref().is_none_or(|listed| listed.total() != Some(0)),
         missing: &data.missing,
         attention: data.attention.as_ref().and_then(|listed| listed.attention(&visit, "")),
         owners: visit.info.owners.iter().map(|name| (name.clone(), link("/owner", &[("name", name)]))).collect(),

@@ -295,6 +295,9 @@ fn figures(
     let (state, remark) = match (summary.is_final, summary.may_be_incomplete) {
         (true, false) => ("Final", "the amounts can no longer change".to_owned()),
         (true, true) => ("Final", "some billed plays may be lost or expired".to_owned()),
+        (false, _) if summary.currency.is_empty() => {
+            ("Not final yet", "no month is final until the operator sets the currency".to_owned())
+        }
         (false, _) if summary.final_from_ms < now_ms => (
             "Not final yet",
             "late plays are still accepted after an outage, or the clock awaits its confirmation".to_owned(),

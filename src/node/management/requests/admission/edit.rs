@@ -77,9 +77,17 @@ impl Admission<'_> {
             None => check_owner("spec.owner", &given.owner, self.caller)?,
             Some(old) => check_editable(old)?,
         }
+        // A bound token can name only its own owners.
+        if self.caller.owners.is_empty() && old.is_none_or(|old| old.owner != given.owner) {
+            Box::pin(self.spelling.check(management, "spec.owner", &given.owner, deadline)).await?;
+        }
         let tracks = self.tracks_of(&given, old, draft.lookup, deadline).await?;
         let mut given = tracks.resolved(given);
-        given.late_window_ms.get_or_insert_with(|| management.cluster_settings().late_window_ms);
+        let settings = management.cluster_settings();
+        given.late_window_ms.get_or_insert(settings.late_window_ms);
+        if old.is_none() {
+            given.frequency_cap.get_or_insert(settings.default_frequency_cap());
+        }
         let mut new = spec::from_wire(&given, now_ms).map_err(ApiError::Invalid)?;
         let given = spec::to_wire(&new);
         let merged = match draft.current {

@@ -10,7 +10,7 @@ use andante_rules::register::{Allowed, Lookup, READ_MAX};
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
-use super::{Admission, allowed_tracks};
+use super::{Admission, allowed_tracks, needs_rights};
 use crate::{OPTIONAL_WAIT, ReadError, requests::error::ApiError};
 
 /// The forbidden tracks that a refusal names.
@@ -34,7 +34,7 @@ impl Admission<'_> {
         old: Option<&Spec>,
         lookup: Option<&Arc<Lookup>>,
         deadline: Instant,
-    ) -> Result<Tracks, ReadError> {
+    ) -> Result<Tracks, ApiError> {
         if let Some(lookup) = lookup {
             let kept =
                 old.filter(|old| old.owner == given.owner).into_iter().flat_map(|old| &old.tracks).cloned().collect();
@@ -57,12 +57,12 @@ impl Admission<'_> {
         names: &[String],
         kept: &[String],
         deadline: Instant,
-    ) -> Result<Tracks, ReadError> {
+    ) -> Result<Tracks, ApiError> {
         self.catch_up(owner, deadline).await?;
         let mut tracks = Tracks { kept: kept.iter().cloned().collect(), ..self.without_lookup(owner) };
         // A longer list is refused anyway.
         let new: Vec<&str> = tracks.new_ones(names).take(READ_MAX).map(String::as_str).collect();
-        tracks.lookup = self.look_up(&new, tracks.is_restricted(), deadline).await?;
+        tracks.lookup = self.look_up(&new, needs_rights(self.management, tracks.allowed), deadline).await?;
         Ok(tracks)
     }
 
@@ -71,18 +71,19 @@ impl Admission<'_> {
         &self,
         given: &[&CampaignSpec],
         deadline: Instant,
-    ) -> Result<Arc<Lookup>, ReadError> {
+    ) -> Result<Arc<Lookup>, ApiError> {
         let mut names = Vec::new();
         let mut is_restricted = false;
         for given in given {
             checkpoint().await;
-            is_restricted |= self.without_lookup(&self.complete(given, None, deadline).await?.owner).is_restricted();
+            let owner = self.complete(given, None, deadline).await?.owner;
+            is_restricted |= needs_rights(self.management, allowed_tracks(self.management, &owner, false));
             // A longer list and an invalid name are refused anyway.
             names.extend(
                 given.track_ids.iter().take(READ_MAX).map(String::as_str).filter(|name| wrong_track(name).is_none()),
             );
         }
-        self.look_up(&names, is_restricted, deadline).await
+        Ok(self.look_up(&names, is_restricted, deadline).await?)
     }
 
     fn without_lookup(&self, owner: &str) -> Tracks {
@@ -91,7 +92,7 @@ impl Admission<'_> {
         Tracks { lookup: Arc::default(), owner: owner.to_owned(), allowed, is_bound, kept: BTreeSet::new() }
     }
 
-    /// Unless the owner has `own_tracks_only` or a name is an ISRC, the write goes ahead if the register does not answer.
+    /// Unless the owner is restricted or a name is an ISRC, the write goes ahead if the register does not answer.
     /// The shard's leader bars any ineligible track afterwards.
     async fn look_up(&self, names: &[&str], is_restricted: bool, deadline: Instant) -> Result<Arc<Lookup>, ReadError> {
         let management = self.management;
@@ -107,10 +108,6 @@ impl Admission<'_> {
 }
 
 impl Tracks {
-    fn is_restricted(&self) -> bool {
-        self.allowed == Allowed::Own
-    }
-
     fn new_ones<'a>(&self, names: &'a [String]) -> impl Iterator<Item = &'a String> {
         names.iter().filter(|name| !self.kept.contains(*name))
     }
@@ -144,9 +141,10 @@ impl Tracks {
         let mut named: Vec<String> = bars.map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
         let more = named.split_off(named.len().min(NAMED_MAX)).len();
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        let rule = match self.is_restricted() {
-            true => "must be the owner's own eligible tracks under its terms. Remove",
-            false => "must be eligible in the track register. Remove",
+        let rule = match self.allowed {
+            Allowed::Own => "must be the owner's own eligible tracks under its terms. Remove",
+            Allowed::NotOfOthers => "must be eligible in the track register, and belong to no other owner. Remove",
+            Allowed::Any | Allowed::Eligible => "must be eligible in the track register. Remove",
         };
         let violation = || FieldViolation::new("spec.track_ids", format!("{rule} {}{more}", named.join(", ")));
         Vec::from_iter((!named.is_empty()).then(violation))

@@ -97,7 +97,7 @@ mod tests {
             hold_ms: 2_700_000,
             relevance_floor: 1.0 / 3.0,
             boost_cap: 2.0,
-            frequency_cap: 3,
+            frequency_cap: Some(3),
             frequency_window_ms: 86_400_000,
             expected_billable_share: 1e-7,
             relative_floor: 1.125,

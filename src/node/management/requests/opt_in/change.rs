@@ -52,7 +52,10 @@ pub async fn run(
     let owner = &owner_of(management, &asked.owner, caller)?;
     request::check(&asked, &tracks)?;
     read_directory(management, deadline).await?;
-    Box::pin(management.accounts.catch_up(management.accounts.shard_of(owner), deadline)).await?;
+    Box::pin(admission::Admission::new(management, caller).catch_up(owner, deadline)).await?;
+    if caller.owners.is_empty() {
+        management.check_spelling(owner, deadline).await?;
+    }
     let allowed = admission::allowed_tracks(management, owner, true);
     let resolved = Resolver { management, caller, owner, allowed, deadline }.resolve(&asked, &tracks).await?;
     drop(tracks);

@@ -38,11 +38,12 @@ const TRIES: u32 = 3;
 /// The settings that an owner's carriers must have.
 pub(in crate::requests) fn carrier_terms(management: &Management, owner: &str) -> Spec {
     let free = CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() };
+    let settings = management.cluster_settings();
     let mut spec = match admission::terms_of(management, &admission::record(management, owner)) {
         Some(terms) => terms::complete(&terms, &free, None),
-        None => free,
+        None => CampaignSpec { frequency_cap: Some(settings.default_frequency_cap()), ..free },
     };
-    spec.late_window_ms.get_or_insert(management.cluster_settings().late_window_ms);
+    spec.late_window_ms.get_or_insert(settings.late_window_ms);
     selection::terms_of(&wire_spec::to_book(&spec, 0))
 }
 

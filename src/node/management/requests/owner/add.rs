@@ -9,12 +9,15 @@ use andante_base::{
 use andante_campaign::proto::Caller;
 use andante_files::value::slug;
 use andante_macros::boxed;
-use andante_rules::standing::signed_money;
+use andante_rules::{account::Edit, standing::signed_money};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{begin, known, name, set_terms, shown};
-use crate::{Management, WriteError, requests::error::ApiError};
+use crate::{
+    Management, WriteError,
+    requests::{admission::record, error::ApiError},
+};
 
 /// Adds an owner.
 #[boxed]
@@ -31,13 +34,22 @@ pub async fn add(
     begin(management, deadline).await?;
     management.require_level(feature::ACCOUNTS, "owners that are added in one step")?;
     management.accounts.catch_up_all(deadline).await?;
+    management.check_spelling(&name, deadline).await?;
 
     let present = shown(management, &name);
+    let mut terms = request.terms;
+    if present.own_terms.is_none() && management.cluster_settings().restrict_labels {
+        // The trial and the warnings then show what the label begins with.
+        let mut first = Edit { record: record(management, &name), ..Edit::default() };
+        first.record.limit_micros = terms.and_then(|terms| terms.credit_limit_micros).or(first.record.limit_micros);
+        first.begin_as_label(management.default_limit_micros());
+        terms.get_or_insert_default().credit_limit_micros = first.record.limit_micros;
+    }
     let etag = present.terms_etag.clone();
-    let change = v1::SetTermsRequest { owner: name.clone(), terms: request.terms, etag, ..Default::default() };
+    let change = v1::SetTermsRequest { owner: name.clone(), terms, etag, ..Default::default() };
     let mut owner = present.clone();
     let mut warnings = Vec::new();
-    if request.terms.is_some() {
+    if terms.is_some() {
         let trial = v1::SetTermsRequest { dry_run: true, ..change.clone() };
         let trial = set_terms(management, trial, caller.clone(), deadline).await?;
         owner = trial.owner.unwrap_or_default();
@@ -51,17 +63,18 @@ pub async fn add(
     }
     warnings.extend(known::warnings(management, std::slice::from_ref(&owner), true).await);
     let id = xxh3_64(format!("{name}\n{}", request.request_id).as_bytes());
-    let is_first_call = request.terms.is_some() && management.access.find(id).is_none();
-    if is_first_call && known::names(management, true).await.contains(&name) {
+    let is_first_call = terms.is_some() && management.access.find(id).is_none();
+    if is_first_call && management.owner_names(true).await.contains(&name) {
         warnings.insert(0, exists(&present, &owner));
     }
     let mut response = v1::AddOwnerResponse { owner: Some(owner), warnings, ..Default::default() };
     if !request.dry_run {
         let by = caller.author.clone().unwrap_or_default().name;
-        let sets_terms = request.terms.is_some() && present.own_terms.is_none();
+        let sets_terms = terms.is_some() && present.own_terms.is_none();
         if sets_terms {
             response.owner = set_terms(management, change, caller, deadline).await?.owner;
         }
+        management.begin_as_label(&name, deadline).await?;
         match management.access.create_once(new, id, management.agreed_ms(), deadline).await {
             Ok((token, info)) => {
                 tracing::info!(owner = name, id = andante_base::access::show_id(id), by, "access token created");

@@ -6,7 +6,7 @@ use andante_macros::boxed;
 use andante_rules::{credit::Credit as _, standing};
 use tokio::time::Instant;
 
-use super::{journal, known};
+use super::journal;
 use crate::{
     Management,
     requests::admission::{self, record},
@@ -69,7 +69,7 @@ pub(super) async fn of_new_limit(management: &Management, changed: &OwnerRecord,
     if changed.name != DEFAULTS {
         return of_owner(management, changed, default_micros, deadline).await;
     }
-    let mut heirs = known::names(management, true).await;
+    let mut heirs = management.owner_names(true).await;
     heirs.retain(|name| record(management, name).limit_micros.is_none());
     let mut warnings = Vec::new();
     for (counted, name) in heirs.iter().enumerate() {

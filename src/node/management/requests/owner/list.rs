@@ -14,7 +14,7 @@ use andante_rules::credit::Credit as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::{begin, described, known, page_size, usage};
+use super::{begin, described, page_size, usage};
 use crate::{
     Management, OPTIONAL_WAIT,
     requests::{admission::record, error::ApiError},
@@ -84,7 +84,7 @@ async fn candidates(
     let mut page: BTreeMap<String, Option<OwnerRecord>> = BTreeMap::new();
     if request.all_known || !request.search.is_empty() {
         let search = fold(request.search.trim());
-        let mut names: BTreeSet<String> = known::names(management, request.all_known).await;
+        let mut names: BTreeSet<String> = management.owner_names(request.all_known).await;
         if request.all_known && management.has_accounts() {
             // If a shard does not answer, the reply lacks the balances too.
             let patience = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);

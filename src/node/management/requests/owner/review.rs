@@ -20,13 +20,19 @@ use tonic_types::FieldViolation;
 use super::{cover, described};
 use crate::{
     ListFilter, ListQuery, Management,
-    requests::{admission::record, error::ApiError},
+    requests::{
+        admission::{allowed_to, needs_rights, record},
+        error::ApiError,
+    },
 };
 
 /// The campaigns that a response lists as not fitting. The others are only counted.
 const MISFITS_LISTED: usize = 1_000;
 /// The campaigns that are compared with new terms at once.
 const PAGE_CAMPAIGNS: usize = 500;
+/// The search for misfits ends after this many campaigns or tracks, so that it never makes the change itself time out.
+const COMPARED_CAMPAIGNS_MAX: usize = 20_000;
+const COMPARED_TRACKS_MAX: usize = 100_000;
 
 /// Checks the new record of an owner or of the default terms, and finds the campaigns that would not fit its terms.
 pub(super) async fn review(
@@ -36,7 +42,7 @@ pub(super) async fn review(
 ) -> Result<v1::SetTermsResponse, ApiError> {
     let name = &*changed.name;
     let new = changed.own_terms();
-    let window_ms = management.cluster_settings().late_window_ms;
+    let settings = management.cluster_settings();
     let defaults = if name == DEFAULTS { changed.clone() } else { record(management, DEFAULTS) };
     let mut own: BTreeMap<String, Option<v1::OwnerTerms>> = BTreeMap::new();
     if name == DEFAULTS {
@@ -48,7 +54,7 @@ pub(super) async fn review(
     own.insert(name.to_owned(), new);
     let default_terms = defaults.own_terms();
     let in_force =
-        |owner: &str| terms::in_force(own.get(&*owners::normal(owner)).copied().flatten(), default_terms, window_ms);
+        |owner: &str| terms::in_force(own.get(&*owners::normal(owner)).copied().flatten(), default_terms, &settings);
     // New default terms must also suit every owner that inherits a part of them.
     for owner in own.keys() {
         checkpoint().await;
@@ -73,21 +79,36 @@ pub(super) async fn review(
     let filter = ListFilter { owners, any_spelling: !concerns_all, ..ListFilter::default() };
     let first = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
     let mut next = (concerns_all || !concerned.is_empty()).then_some(first);
+    let allowed = |spec: &Spec| {
+        let owner = if owners::normal(&spec.owner) == name { changed.clone() } else { record(management, &spec.owner) };
+        allowed_to(management, &owner, &defaults, false)
+    };
+    let mut compared_campaigns = 0;
+    let mut compared_tracks = 0;
     while let Some(query) = next {
+        if compared_campaigns >= COMPARED_CAMPAIGNS_MAX || compared_tracks >= COMPARED_TRACKS_MAX {
+            let warning = format!("only the first {compared_campaigns} campaigns were compared with the terms");
+            response.warnings.push(format!("{warning}, so more campaigns may not fit them"));
+            break;
+        }
         use CampaignPhase::{Deleting, Ended, Finished};
         let page = management.campaigns.list(&query, deadline).await?;
         let open = page.views.iter().filter(|view| !matches!(view.phase(now_ms), Finished | Ended | Deleting));
         let specs = open.filter_map(|view| view.campaign.spec.as_ref());
         let specs: Vec<_> = specs.filter_map(|spec| Some((spec, in_force(&spec.owner)?))).collect();
-        let restricted = specs.iter().filter(|(_, terms)| terms.own_tracks_only());
+        let restricted = specs.iter().filter(|(spec, _)| needs_rights(management, allowed(spec)));
         let ids: Vec<&str> = restricted.flat_map(|(spec, _)| &spec.tracks).map(String::as_str).collect();
+        compared_campaigns += page.views.len();
+        compared_tracks += ids.len();
         let lookup =
             if ids.is_empty() { Lookup::default() } else { management.register.look_up_ids(&ids, deadline).await? };
         for (spec, terms) in specs {
             checkpoint().await;
             let mut violations = terms::violations(&terms, &to_wire(spec), None);
             violations.retain(|_| concerned.contains(&*owners::normal(&spec.owner)));
-            violations.extend(barred_tracks(&terms, spec, &lookup));
+            if needs_rights(management, allowed(spec)) {
+                violations.extend(barred_tracks(allowed(spec), spec, &lookup));
+            }
             response.misfit_count += u64::from(!violations.is_empty());
             if !violations.is_empty() && response.misfits.len() < MISFITS_LISTED {
                 let field = |one: FieldViolation| v1::InvalidField { field: one.field, description: one.description };
@@ -99,13 +120,12 @@ pub(super) async fn review(
         }
         next = page.next.map(|after| ListQuery { after, ..query });
     }
-    response.warnings = cover::of_new_limit(management, &changed, deadline).await;
+    response.warnings.extend(cover::of_new_limit(management, &changed, deadline).await);
     Ok(response)
 }
 
 /// Says how many tracks of a campaign these terms would bar.
-fn barred_tracks(terms: &v1::OwnerTerms, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
-    let allowed = if terms.own_tracks_only() { Allowed::Own } else { Allowed::Any };
+fn barred_tracks(allowed: Allowed, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
     let mut bars = spec.tracks.iter().filter_map(|id| allowed.forbids(&spec.owner, id, lookup.track(id)));
     let first = bars.next()?;
     let count = 1 + bars.count();

@@ -30,6 +30,7 @@ pub async fn set_terms(
     let name = if request.owner == DEFAULTS { String::new() } else { name(&request.owner)? };
     let by = &caller.author.unwrap_or_default().name;
     begin(management, deadline).await?;
+    management.check_spelling(&name, deadline).await?;
     if request.terms.is_some_and(|terms| terms.credit_limit_micros.is_some()) {
         management.require_level(feature::ACCOUNTS, "credit limits among the terms")?;
     }

@@ -11,7 +11,7 @@ use andante_api::{
 use andante_client::{CallError, Client};
 use andante_ui_shared::{
     campaign::{bulk::each, changes, import, older, postponed},
-    connect::Common,
+    connect::{Common, new_request_id},
     failure::{Failure, REFUSED},
     output::Output,
     time,
@@ -67,7 +67,14 @@ impl Edit {
         self.lists.clear(&mut settings);
         let wording = wording.with_file(&settings.file_names);
         let edits = self.lists.edits()?;
-        Ok(Change { settings, edits, etag: String::new(), request_id: String::new(), wording })
+        Ok(Change {
+            settings,
+            edits,
+            etag: String::new(),
+            request_id: String::new(),
+            batch_id: new_request_id(),
+            wording,
+        })
     }
 
     /// The request that would change one campaign, and what the user calls its fields.
@@ -94,6 +101,7 @@ struct Change {
     edits: Edits,
     etag: String,
     request_id: String,
+    batch_id: String,
     wording: Wording,
 }
 
@@ -232,6 +240,7 @@ impl Change {
                 etag,
                 base,
                 accepted_loss_micros: None,
+                batch_id: self.batch_id.clone(),
             },
             notes,
         ))

@@ -170,11 +170,6 @@ async fn serve(
         settings: config.settings.clone(),
         set_keys,
         described,
-        ports: andante_status::setup::Ports {
-            is_insecure: config.insecure,
-            has_local_metrics: http.ip().is_loopback(),
-            has_direct_console: config.console && config.console_url.is_none(),
-        },
         peers: peer_config(&config, forms)?,
         feature_level: args.feature_level,
         commit,

@@ -29,7 +29,7 @@ fn campaign() -> Campaign {
         min_stream_ms: 30_500,
         relevance_floor: 1.0 / 3.0,
         boost_cap: 1.125,
-        frequency_cap: 2,
+        frequency_cap: Some(2),
         late_window_ms: Some(90_000_000),
         ..Default::default()
     };
@@ -165,11 +165,11 @@ fn a_concurrent_edit_conflicts_only_in_the_same_setting() {
         let plan = draft.plan(Some(&current), CONTEXT).unwrap();
         (draft.conflicts(&plan, current.spec.as_ref().unwrap(), "").entries, plan.review.spec, current)
     };
-    let (errors, merged, _) = conflicts(|spec| spec.frequency_cap = 9);
-    assert_eq!((errors, merged.frequency_cap, merged.budget_micros), (vec![], 9, 600_000_000));
+    let (errors, merged, _) = conflicts(|spec| spec.frequency_cap = Some(9));
+    assert_eq!((errors, merged.frequency_cap(), merged.budget_micros), (vec![], 9, 600_000_000));
     assert_eq!(conflicts(|spec| spec.budget_micros = 600_000_000).0, [], "both want the same");
 
-    let (errors, _, current) = conflicts(|spec| (spec.budget_micros, spec.frequency_cap) = (700_000_000, 9));
+    let (errors, _, current) = conflicts(|spec| (spec.budget_micros, spec.frequency_cap) = (700_000_000, Some(9)));
     let both = "Budget: somebody else changed this from “500.123457” to “700.00” while you were editing. \
                 You entered “600.00”.";
     assert_eq!(errors, [("budget", both.to_owned())]);
@@ -225,7 +225,7 @@ proptest! {
 #[test]
 fn a_price_that_was_meant_in_cents_gets_a_warning() {
     let own = OwnerTerms { min_price_micros: Some(25_000), ..Default::default() };
-    let context = Context { terms: andante_rules::terms::in_force(Some(own), None, 0), ..CONTEXT };
+    let context = Context { terms: andante_rules::terms::in_force(Some(own), None, &Default::default()), ..CONTEXT };
     for (price, warns) in [("2", true), ("0.50", false), ("1", false)] {
         let draft = Draft::of_form(&Fields::parse(NEW.as_bytes()).with("price", price), true).unwrap();
         let warnings = draft.plan(None, context).unwrap().review.warnings.concat();

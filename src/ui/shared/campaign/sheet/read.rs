@@ -338,7 +338,7 @@ impl Reader<'_> {
             (Kind::Money(field), Column::Micros(_)) => *field.of_mut(spec) = value::micros(cell)?,
             (Kind::Money(field), _) => *field.of_mut(spec) = if is_removed { 0 } else { self.money(line, at, cell)? },
             (Kind::Plays(field), _) => *field.of_mut(spec) = value::whole(&self.unambiguous(line, at, cell))?,
-            (Kind::Count(field), _) => *field.of_mut(spec) = typed::count(cell)?,
+            (Kind::Count(field), _) => *field.of_mut(spec) = Some(typed::count_or_none(cell)?),
             (Kind::Duration(field), _) => *field.of_mut(spec) = typed::milliseconds(cell)?,
             (Kind::Window(field), column) => {
                 let days = value::whole(cell).ok().filter(|_| matches!(column, Column::Days(_)));

@@ -29,7 +29,7 @@ fn campaign() -> Campaign {
         relevance_floor: 0.25,
         relative_floor: 0.75,
         boost_cap: 1.5,
-        frequency_cap: 3,
+        frequency_cap: Some(3),
         frequency_window_ms: 86_400_000,
         expected_billable_share: 0.6,
         display_name: "Été;=1+1".into(),
