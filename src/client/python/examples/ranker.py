@@ -1,8 +1,8 @@
 """A small radio ranker with a diversity rule, and two campaigns that promote its tracks.
 
 Start a node with `andante node`, then run `python ranker.py`. For another cluster, set ANDANTE_ADDR, ANDANTE_CA and
-ANDANTE_TOKEN. The access token needs the roles score, outcome and campaign. If the cluster has credit limits, as after
-`andante cluster setup`, the owners northlight and lowtide each need a free credit of 5,000.
+ANDANTE_TOKEN. The access token needs the roles score, outcome and campaign. If the owners northlight and lowtide have
+credit limits, each needs a free credit of 5,000.
 """
 
 import argparse
