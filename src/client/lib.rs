@@ -16,7 +16,7 @@
 //! for track in &slate.tracks {
 //!     // Play the track. If it has a placement, report how the play ended.
 //!     if let Some(placement) = &track.placement {
-//!         let receipt = outcomes.send(event::played(&placement.token, Duration::from_secs(187))).await?;
+//!         let receipt = outcomes.send(event::played(&placement.token, Duration::from_secs(187)))?;
 //!         println!("{:?}", receipt.await?.status);
 //!     }
 //! }
@@ -117,7 +117,7 @@ use tonic::metadata::MetadataMap;
 
 pub use andante_api::{placement_id::of_token as placement_id, v1};
 pub use authority::Authority;
-pub use batch::{BatcherConfig, Closed, OutcomeBatcher, Receipt, TrySendError};
+pub use batch::{BatcherConfig, OutcomeBatcher, Receipt, SendError};
 pub use claim::ClaimOptions;
 pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, Reread, ScoreRetries};
 pub use error::{CallError, Unreached};

@@ -28,7 +28,7 @@ async fn main() -> anyhow::Result<()> {
     let mut receipts = VecDeque::new();
     let began = Instant::now();
     for token in tokens.chunks(64) {
-        receipts.push_back(batcher.send(event::played(token, Duration::from_secs(187))).await?);
+        receipts.push_back(batcher.send_waiting(event::played(token, Duration::from_secs(187))).await?);
         if receipts.len() > 2 * config.pending_events
             && let Some(receipt) = receipts.pop_front()
         {

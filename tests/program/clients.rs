@@ -107,7 +107,7 @@ fn a_rust_program_that_ends_without_closing_its_batcher_still_reports_its_plays(
     let _never_closed = runtime.block_on(async {
         let outcomes =
             OutcomeBatcher::new(client, BatcherConfig { max_age: Duration::from_secs(3_600), ..Default::default() });
-        drop(outcomes.send(play.clone()).await.expect("accepts"));
+        drop(outcomes.send(play.clone()).expect("accepts"));
         outcomes
     });
     drop(runtime);

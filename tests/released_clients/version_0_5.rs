@@ -4,10 +4,9 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use andante::client::{
-    ADDRESSES_MAX, Authority, BatcherConfig, CallError, ClaimOptions, Client, ClientConfig, Closed, ConfigError,
-    Deadlines, FeedStream, HoldOut, Incomplete, InvalidShare, ListenerHistory, OutcomeBatcher, RankRequest,
-    RankedTrack, Ranking, Receipt, Reported, Reread, Reversed, ScoreRetries, Slate, TrySendError, event, placement_id,
-    v1,
+    ADDRESSES_MAX, Authority, BatcherConfig, CallError, ClaimOptions, Client, ClientConfig, ConfigError, Deadlines,
+    FeedStream, HoldOut, Incomplete, InvalidShare, ListenerHistory, OutcomeBatcher, RankRequest, RankedTrack, Ranking,
+    Receipt, Reported, Reread, Reversed, ScoreRetries, SendError, Slate, event, placement_id, v1,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -98,14 +97,14 @@ async fn bill_and_reverse(client: &Client, token: &[u8]) {
         batches_in_flight: 1,
         pending_events: 100,
         pending_bytes: 1 << 20,
-        deadline: MINUTE,
     };
     let batcher = OutcomeBatcher::new(client.clone(), config);
-    let started: Receipt = match batcher.try_send(event::impression(token)) {
+    let started: Receipt = match batcher.send(event::impression(token)) {
         Ok(receipt) => receipt,
-        Err(TrySendError::Full(event) | TrySendError::Closed(event)) => panic!("{event:?}"),
+        Err(SendError::Full(event) | SendError::Closed(event)) => panic!("{event:?}"),
     };
-    let played: Result<Receipt, Closed> = batcher.send(event::by_new_listener(event::played(token, MINUTE))).await;
+    let played: Result<Receipt, SendError> =
+        batcher.send_waiting(event::by_new_listener(event::played(token, MINUTE))).await;
     batcher.flush().await;
     batcher.close().await;
     assert!(started.await.unwrap().acknowledged());

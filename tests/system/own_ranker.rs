@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The first example of a page in this language.
-fn example(page: &str, language: &str) -> String {
+pub(crate) fn example(page: &str, language: &str) -> String {
     let text = fs::read_to_string(repository(page)).expect("the page exists");
     let (_, rest) = text.split_once(&format!("```{language}\n")).expect("an example");
     rest.split_once("```").expect("it ends").0.to_owned()
@@ -164,7 +164,7 @@ async fn the_rust_client_passes_with_ten_seeds() {
         let slate = client.build_slate(&request, 2, &HoldOut::default()).await;
         for placement in slate.tracks.iter().flat_map(|track| &track.placement) {
             let played = event::played(&placement.token, Duration::from_secs(187));
-            drop(outcomes.send(played).await.expect("the batcher is open"));
+            drop(outcomes.send(played).expect("the batcher is open"));
         }
     }
     outcomes.close().await;

@@ -7,6 +7,7 @@ use andante_testkit::skip::or_skip;
 use crate::{
     clients::Nodes,
     common::{repository, succeed},
+    own_ranker::example,
 };
 
 const PACKAGES: [&str; 2] = ["@grpc/grpc-js@1.14.7", "@grpc/proto-loader@0.8.1"];
@@ -34,4 +35,39 @@ fn a_plain_stub_in_node_bills_a_promoted_play() {
     let usual = fs::read_to_string(&config).expect("the package has it");
     fs::write(config, usual.replace(r#""3s""#, r#""60s""#).replace(r#""5s""#, r#""60s""#)).expect("writes");
     assert_eq!(nodes.run_until_it_prints(Command::new("node").arg(program)), "nl-01 OUTCOME_STATUS_BILLED");
+}
+
+/// Runs the example's `send` on a fake clock. Reports fail in both ways until the outage is over.
+const OUTAGES: &str = r#"
+const grpc = { status: { INVALID_ARGUMENT: 3 } };
+const headers = {};
+let nowMs = 0;
+let untilMs = 0;
+let calls = 0;
+let billed = 0;
+console.error = () => {};
+globalThis.setTimeout = (resume, pauseMs) => { nowMs += pauseMs; resume(); };
+async function report() {
+  if (nowMs < untilMs && calls++ % 2) throw Object.assign(new Error("no node answers"), { code: 14 });
+  if (nowMs < untilMs) return { results: [{ status: "OUTCOME_STATUS_UNKNOWN" }] };
+  billed++;
+  return { results: [{ status: "OUTCOME_STATUS_BILLED" }] };
+}
+(async () => {
+  for (const outageMs of [70000, 1800000]) {
+    untilMs = nowMs + outageMs;
+    console.log(await send({}), billed, nowMs - untilMs <= 10000);
+  }
+})();
+"#;
+
+#[test]
+fn a_plain_stub_in_node_bills_a_play_once_after_a_long_outage() {
+    let version = succeed(Command::new("node").arg("--version"));
+    let Some(_) = or_skip("a_plain_stub_in_node_bills_a_play_once_after_a_long_outage", version) else { return };
+    let text = example("src/docs/integrate/clients.md", "js");
+    let send =
+        &text[text.find("async function send").expect("is there")..text.find("async function main").expect("follows")];
+    let printed = succeed(Command::new("node").arg("-e").arg(format!("{send}{OUTAGES}")));
+    assert_eq!(printed.as_deref(), Ok("OUTCOME_STATUS_BILLED 1 true\nOUTCOME_STATUS_BILLED 2 true"));
 }

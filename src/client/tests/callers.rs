@@ -92,8 +92,8 @@ async fn headers_that_would_break_the_shared_connection_are_not_sent() {
 async fn a_huge_token_does_not_make_its_batch_too_large() {
     let node = Scripted::start().await;
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig::default());
-    batcher.send(OutcomeEvent { token: vec![1; MESSAGE_BYTES_MAX], ..event(1) }).await.unwrap();
-    batcher.send(event(2)).await.unwrap();
+    batcher.send(OutcomeEvent { token: vec![1; MESSAGE_BYTES_MAX], ..event(1) }).unwrap();
+    batcher.send(event(2)).unwrap();
     batcher.close().await;
     let lengths = node.seen(|seen| seen.reports.concat().iter().map(|event| event.token.len()).collect::<Vec<_>>());
     assert_eq!(lengths, [65, 1]);

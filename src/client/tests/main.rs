@@ -4,6 +4,7 @@ mod callers;
 mod histories;
 mod hold_outs;
 mod offers;
+mod outages;
 mod own_slates;
 mod pins;
 mod reversals;
@@ -28,7 +29,7 @@ use andante_api::{
 };
 use andante_client::{
     BatcherConfig, CallError, Client, ClientConfig, Deadlines, Incomplete, OutcomeBatcher, Reported, Reread,
-    ScoreRetries, TrySendError,
+    ScoreRetries, SendError,
 };
 use andante_env::{CallerEnv, Clock};
 use andante_virtual_time::{PipeListener, caller_env};
@@ -412,8 +413,8 @@ async fn a_full_batch_is_sent_at_once_and_each_event_gets_its_result() {
     let node = Scripted::start().await;
     node.report(Ok(vec![result(OutcomeStatus::Billed), result(OutcomeStatus::InvalidToken)]));
     let batcher = OutcomeBatcher::new(client(&[&node]), batches(2));
-    let one = batcher.send(event(1)).await.unwrap();
-    let two = batcher.send(event(2)).await.unwrap();
+    let one = batcher.send(event(1)).unwrap();
+    let two = batcher.send(event(2)).unwrap();
     assert_eq!(one.await.unwrap().status, OutcomeStatus::Billed);
     assert_eq!(two.await.unwrap().status, OutcomeStatus::InvalidToken);
     assert_eq!(batcher.pending_events(), 0);
@@ -424,7 +425,7 @@ async fn a_lonely_event_goes_when_it_is_old_enough() {
     let node = Scripted::start().await;
     let config = BatcherConfig { max_age: Duration::from_millis(5), ..batches(1_000) };
     let batcher = OutcomeBatcher::new(client(&[&node]), config);
-    assert!(batcher.send(event(1)).await.unwrap().await.unwrap().acknowledged());
+    assert!(batcher.send(event(1)).unwrap().await.unwrap().acknowledged());
 }
 
 #[tokio::test(start_paused = true)]
@@ -441,10 +442,10 @@ async fn the_bounds_hold_and_a_waiting_sender_goes_on_when_there_is_room() {
         let batcher = OutcomeBatcher::new(client(&[&node]), config);
         let mut receipts = Vec::new();
         for i in 0..3 {
-            receipts.push(batcher.try_send(event(i)).unwrap());
+            receipts.push(batcher.send(event(i)).unwrap());
         }
-        assert!(matches!(batcher.try_send(event(9)), Err(TrySendError::Full(event)) if event.token == [9]));
-        let mut waiting = Box::pin(batcher.send(event(4)));
+        assert!(matches!(batcher.send(event(9)), Err(SendError::Full(event)) if event.token == [9]));
+        let mut waiting = Box::pin(batcher.send_waiting(event(4)));
         assert!(futures::poll!(&mut waiting).is_pending());
         node.hold_reports(false);
         assert!(waiting.await.unwrap().await.unwrap().acknowledged());
@@ -459,7 +460,7 @@ async fn a_flush_sends_what_waits_and_returns_when_it_is_settled() {
     let node = Scripted::start().await;
     let batcher = OutcomeBatcher::new(client(&[&node]), batches(1_000));
     batcher.flush().await;
-    let receipt = batcher.send(event(1)).await.unwrap();
+    let receipt = batcher.send(event(1)).unwrap();
     batcher.flush().await;
     assert_eq!(batcher.pending_events(), 0);
     assert!(receipt.await.unwrap().acknowledged());
@@ -471,14 +472,14 @@ async fn a_batch_is_patient_only_once_and_only_while_nobody_waits_for_it() {
     let config = BatcherConfig { max_age: Duration::ZERO, ..batches(3) };
     let batcher = OutcomeBatcher::new(client(&[&node]), config);
     node.report(Ok(vec![result(OutcomeStatus::Unavailable)]));
-    assert!(batcher.send(event(1)).await.unwrap().await.unwrap().acknowledged());
-    let full = [2, 3, 4].map(|token| batcher.try_send(event(token)).unwrap());
+    assert!(batcher.send(event(1)).unwrap().await.unwrap().acknowledged());
+    let full = [2, 3, 4].map(|token| batcher.send(event(token)).unwrap());
     futures::future::join_all(full).await;
-    let flushed = batcher.try_send(event(5)).unwrap();
+    let flushed = batcher.send(event(5)).unwrap();
     batcher.flush().await;
     assert!(flushed.await.unwrap().acknowledged());
     let small = OutcomeBatcher::new(client(&[&node]), BatcherConfig { pending_events: 2, ..config });
-    assert!(small.send(event(6)).await.unwrap().await.unwrap().acknowledged());
+    assert!(small.send(event(6)).unwrap().await.unwrap().acknowledged());
     assert_eq!(node.seen(|seen| (seen.patience.clone(), seen.flushes)), (vec![true, false, false, false, false], 0));
 }
 
@@ -487,7 +488,7 @@ async fn a_flush_ends_the_wait_of_a_patient_batch_and_survives_an_older_node() {
     let node = Scripted::start().await;
     node.hold_reports(true);
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig { max_age: Duration::ZERO, ..batches(3) });
-    let receipt = batcher.send(event(1)).await.unwrap();
+    let receipt = batcher.send(event(1)).unwrap();
     node.until(|seen| seen.patience == [true]).await;
     tokio::join!(batcher.flush(), async {
         node.until(|seen| seen.flushes == 1).await;
@@ -502,20 +503,20 @@ async fn closing_reports_everything_even_without_receipts() {
     let node = Scripted::start().await;
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig { batches_in_flight: 2, ..batches(10) });
     for i in 0..95 {
-        drop(batcher.send(event(i)).await.unwrap());
+        drop(batcher.send(event(i)).unwrap());
     }
-    batcher.close().await;
+    assert_eq!(batcher.close().await, []);
     let events: usize = node.seen(|seen| seen.reports.iter().map(Vec::len).sum());
     assert_eq!(events, 95);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_batch_is_told_to_each_of_its_events() {
+async fn an_invalid_batch_is_told_to_each_of_its_events() {
     let node = Scripted::start().await;
-    node.report(Err(Status::permission_denied("not for you")));
+    node.report(Err(Status::invalid_argument("too odd")));
     let batcher = OutcomeBatcher::new(client(&[&node]), batches(2));
-    let one = batcher.send(event(1)).await.unwrap();
-    let two = batcher.send(event(2)).await.unwrap();
+    let one = batcher.send(event(1)).unwrap();
+    let two = batcher.send(event(2)).unwrap();
     for receipt in [one, two] {
         assert!(matches!(receipt.await, Err(CallError::Refused(_))));
     }

@@ -78,7 +78,7 @@ async fn a_receipt_says_that_its_outcome_was_late() {
     node.report(Ok(vec![OutcomeResult { late: true, ..result(OutcomeStatus::RefusedClosed) }]));
     let batcher = OutcomeBatcher::new(client(&[&node]), BatcherConfig::default());
     for expected in [(OutcomeStatus::RefusedClosed, true), (OutcomeStatus::Billed, false)] {
-        let reported = batcher.send(event(1)).await.unwrap().await.unwrap();
+        let reported = batcher.send(event(1)).unwrap().await.unwrap();
         assert_eq!((reported.status, reported.late), expected);
     }
 }

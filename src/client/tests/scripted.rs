@@ -45,8 +45,12 @@ pub(crate) struct Seen {
 /// Gets the `traceparent` and the request of a Score, and returns the code with which it fails, if it does.
 type Screen = Box<dyn Fn(Option<&str>, &v1::ScoreRequest) -> Option<Code> + Send>;
 
+/// Gets the events of a Report, and returns the error with which it fails unseen, if it does.
+type ReportScreen = Box<dyn Fn(&[v1::OutcomeEvent]) -> Option<Status> + Send>;
+
 #[derive(Default)]
 struct State {
+    report_screen: Option<ReportScreen>,
     screen: Option<Screen>,
     seen: Seen,
     scores: VecDeque<Answer<v1::ScoreResponse>>,
@@ -134,6 +138,11 @@ impl Scripted {
         screen: impl Fn(Option<&str>, &v1::ScoreRequest) -> Option<Code> + Send + 'static,
     ) {
         self.state.lock().unwrap().screen = Some(Box::new(screen));
+    }
+
+    /// Fails some reports before the node notes them.
+    pub(crate) fn screen_reports(&self, screen: impl Fn(&[v1::OutcomeEvent]) -> Option<Status> + Send + 'static) {
+        self.state.lock().unwrap().report_screen = Some(Box::new(screen));
     }
 
     /// Scores are never answered.
@@ -245,6 +254,9 @@ impl outcome::OutcomeService for Handlers {
         if flush {
             self.note(&request, |seen| seen.flushes += 1);
             return Err(Status::invalid_argument("an older node needs events"));
+        }
+        if let Some(error) = self.state.lock().unwrap().report_screen.as_ref().and_then(|screen| screen(&events)) {
+            return Err(error);
         }
         self.note(&request, |seen| {
             seen.reports.push(events.clone());

@@ -9,7 +9,7 @@ use anyhow::bail;
 use futures::{StreamExt as _, stream};
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -28,6 +28,9 @@ const DELETED_AT_ONCE: usize = 64;
 /// The flights last this much longer than a measurement. The length of a flight decides how often its actor runs, so it
 /// has to be realistic.
 const FLIGHT_AFTER: Duration = Duration::from_secs(7 * 86_400);
+
+/// A measurement waits this long for the result of a play, because the batcher itself never gives up.
+const BILLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// The length of a play that does not bill.
 const SKIPPED_AFTER_MS: u64 = 5_000;
@@ -179,7 +182,7 @@ impl Measurement {
             let chosen = best_offers(&relevances, reply.offers, self.mix.placements as usize);
             if chosen.is_empty() { reply.placements } else { self.claim(client, &chosen, due >= self.start).await }
         };
-        let billed = report(outcomes, &self.mix, number, placements).await?;
+        let billed = report(outcomes, &self.mix, number, placements).await;
         if due >= self.start {
             self.counts.lock().billed += billed;
         }
@@ -221,7 +224,7 @@ impl Measurement {
 
 /// Reports a share of the placements as billable streams. Unless they fill slots, the others are reported as skipped.
 /// Returns how many were billed.
-async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: Vec<Placement>) -> anyhow::Result<u64> {
+async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: Vec<Placement>) -> u64 {
     let mut receipts = Vec::new();
     for (slot, placement) in placements.into_iter().enumerate() {
         // The reported placements are spread evenly. With a share of 0.5, every second one is reported.
@@ -233,11 +236,15 @@ async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: V
             (_, true) => Event::stream(MIN_STREAM_MS),
             (_, false) => continue,
         };
-        receipts.push(outcomes.send(event.for_token(&placement.token)).await?);
+        // A cluster that cannot keep up with the reports shows in the number of billed plays.
+        receipts.extend(outcomes.send(event.for_token(&placement.token)).ok());
     }
     let mut billed = 0;
+    let deadline = Instant::now() + BILLED_WITHIN;
     for receipt in receipts {
-        billed += u64::from(receipt.await.is_ok_and(|reported| reported.status == OutcomeStatus::Billed));
+        if let Ok(Ok(reported)) = timeout_at(deadline, receipt).await {
+            billed += u64::from(reported.status == OutcomeStatus::Billed);
+        }
     }
-    Ok(billed)
+    billed
 }

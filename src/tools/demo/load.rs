@@ -44,6 +44,8 @@ const LATE_MAX: Duration = Duration::from_secs(1);
 const BATCH_PERIOD: Duration = Duration::from_millis(100);
 /// Enough batches to keep reporting to the other shards while some shards elect a new leader.
 const BATCHES_IN_FLIGHT: usize = 32;
+/// The batcher never gives up, but the demo must end if its cluster does not come back.
+const REPORTED_WITHIN: Duration = Duration::from_secs(120);
 /// One billed token in this many is reported again during the day, to check that it does not bill twice.
 const REPEAT_EVERY: usize = 50;
 /// How far the clocks of node and client may differ when the demo checks an expiry.
@@ -310,7 +312,11 @@ impl Load {
 
     /// Reports one event with the next batch. Returns `None` if the node refused the whole batch.
     async fn report(&self, token: &[u8], event: Event) -> anyhow::Result<Option<Reported>> {
-        let answer = self.outcomes.send(event.for_token(token)).await?.await;
+        let reported = async { anyhow::Ok(self.outcomes.send_waiting(event.for_token(token)).await?.await) };
+        let Ok(answer) = tokio::time::timeout(REPORTED_WITHIN, reported).await else {
+            anyhow::bail!("a play got no final status within {} seconds", REPORTED_WITHIN.as_secs());
+        };
+        let answer = answer?;
         let mut played = self.played.lock();
         match &answer {
             Ok(answer) => played.event_retries += u64::from(answer.tries.saturating_sub(1)),

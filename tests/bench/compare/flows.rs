@@ -338,7 +338,7 @@ impl Rankers {
         };
         let mut reported = Vec::new();
         if self.flow.is_batched {
-            let receipts = events.into_iter().map(|event| batcher.try_send(event)).collect::<Result<Vec<_>, _>>()?;
+            let receipts = events.into_iter().map(|event| batcher.send(event)).collect::<Result<Vec<_>, _>>()?;
             for receipt in receipts {
                 reported.push(receipt.await?);
             }

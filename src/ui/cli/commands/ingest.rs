@@ -28,8 +28,6 @@ use super::{backup_schedule::TargetArgs, feed::until_forced_to_end};
 
 /// The time for the rows that are under way after a signal. Kubernetes kills a process after 30 seconds by default.
 const GRACE: Duration = Duration::from_secs(25);
-/// How long a run that has an end waits for an outage to pass.
-const PATIENCE_MS: u64 = 600_000;
 /// The time between two listings. A storage service charges for each.
 const DIRECTORY_EVERY_MS: u64 = 1_000;
 const BUCKET_EVERY_MS: u64 = 10_000;
@@ -46,7 +44,7 @@ Exit codes:
   0  Every row has its result, or a continuous run was stopped.
   2  An option is invalid, or nothing in the log fits the mapping.
   4  The cluster or the storage service refused a request, or the state is in use or belongs to another source.
-  5  An outage lasted too long. The next run continues.
+  5  An outage lasted longer than --give-up-after. The next run continues.
   8  The log was read to its end, and some rows or files are in the file of rejects.";
 
 /// Options of `andante ingest`.
@@ -79,7 +77,7 @@ pub(crate) struct Args {
     /// that is cut off is rejected.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = time::duration)]
     complete_after: u64,
-    /// Exit if an outage lasts this long. The default is 10m for a file and with --once. Other runs wait for ever.
+    /// Exit if an outage lasts this long. Without this option, the command waits until the outage is over.
     #[arg(long, value_name = "DURATION", value_parser = time::duration)]
     give_up_after: Option<u64>,
     /// Serve Prometheus metrics on this address, such as 127.0.0.1:7403.
@@ -124,7 +122,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let rejects = rejects.or_else(|| Some(state.as_ref()?.join("rejects.jsonl")));
     let rejects = rejects.unwrap_or_else(|| "andante-rejects.jsonl".into());
-    let patience = give_up_after.or(has_end.then_some(PATIENCE_MS)).map(Duration::from_millis);
+    let patience = give_up_after.map(Duration::from_millis);
     let view = View::new(output, rejects.clone());
     let monitor = view.monitor();
     let stop = CancellationToken::new();
