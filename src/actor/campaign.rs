@@ -216,7 +216,7 @@ impl ActorState {
 
     fn set_stranded(&mut self, micros: u64) {
         let before = std::mem::replace(&mut self.stranded_micros, micros);
-        self.shard.stranded.change(self.cell().key, before, micros);
+        self.shard.stranded.change(before, micros);
     }
 
     fn send(&self, request: ActorRequest) {

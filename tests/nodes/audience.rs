@@ -17,9 +17,10 @@ use andante_client::{Client, ClientConfig, event};
 use andante_cluster::env::Clock as _;
 use andante_testkit::{
     campaign,
-    served::{Served, Setup, TIMEOUT, score_request, spec},
+    served::{Served, Setup, TIMEOUT, spec},
+    slates,
 };
-use andante_virtual_time::{VirtualClock, caller_env, wait_a_moment};
+use andante_virtual_time::{VirtualClock, caller_env};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -33,15 +34,7 @@ fn client(served: &Served, token: &str) -> Client {
 
 /// A listener streams a track. Those whose names begin with `new` are new, and those that end with `fan` save it.
 async fn listen(served: &Served, operator: &Client, track: &str, listener: &str) {
-    let request = v1::ScoreRequest { listener_id: listener.into(), ..score_request(track, 1) };
-    let deadline = Instant::now() + TIMEOUT;
-    let token = loop {
-        if let Some(placement) = served.node.router().score(&request, deadline).await.placements.pop() {
-            break placement.token;
-        }
-        assert!(Instant::now() < deadline, "{track} is not placed");
-        wait_a_moment().await;
-    };
+    let token = slates::place(&served.node, &slates::request_of(listener, track)).await.token;
     let played = event::played(&token, Duration::from_secs(187));
     let mut events = vec![if listener.starts_with("new") { event::by_new_listener(played) } else { played }];
     events.extend(listener.ends_with("fan").then(|| event::saved(&token)));
@@ -87,8 +80,9 @@ async fn listeners_and_tracks_stay_with_their_owner_and_a_label_sees_only_its_ow
     let operator = client(&served, &token);
     let roles = vec![v1::Role::Reader.into()];
     let owners = vec!["label".to_owned()];
-    let created =
-        operator.create_token(v1::CreateTokenRequest { name: "label".into(), roles, owners, ttl_ms: 0 }).await;
+    let created = operator
+        .create_token(v1::CreateTokenRequest { name: "label".into(), roles, owners, ttl_ms: 0, all_owners: false })
+        .await;
     let label = client(&served, &created.expect("creates").token);
     let track = |(id, artist, owner): (&str, &str, &str)| v1::TrackUpdate {
         track_id: id.into(),
@@ -104,6 +98,15 @@ async fn listeners_and_tracks_stay_with_their_owner_and_a_label_sees_only_its_ow
         labels: [("album".to_owned(), album.to_owned())].into(),
         ..spec(name)
     };
+    // The label's campaign `mix` has a track of the rival, which only an unrestricted label can promote.
+    let deadline = Instant::now() + TIMEOUT;
+    served
+        .node
+        .change_cluster_settings(|settings| settings.restrict_labels = false, None, deadline)
+        .await
+        .expect("changes");
+    let terms = Some(v1::OwnerTerms { credit_limit_micros: Some(-1), ..Default::default() });
+    operator.set_terms(v1::SetTermsRequest { owner: "label".into(), terms, ..Default::default() }).await.expect("sets");
     for spec in [campaign("ada", &["a1", "a2"], "spring"), campaign("mix", &["b1", "c1"], "winter")] {
         let request = v1::CreateCampaignRequest { request_id: spec.name.clone(), spec: Some(spec) };
         operator.create_campaign(request).await.expect("creates");
@@ -230,6 +233,7 @@ async fn a_restored_opt_in_is_one_row_and_each_of_its_artists_has_an_audience() 
     }
     let finish = v1::FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().into() };
     client.finish_restore(&finish).await.expect("finishes");
+    client.resume_cluster().await.expect("resumes");
     // The register gives the carriers 1 and 2 the same artist, and takes one track away from the artist 3.
     let renamed = [tracks_of(1), tracks_of(2), vec!["track-3-0".into()]].concat();
     let artist = |id: &str| Some(if id == "track-3-0" { "Guest" } else { "Duo" }.to_owned());

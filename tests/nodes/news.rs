@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use andante_api::v1::{self, OwnerTerms, TrackUpdate, server_service_client::ServerServiceClient};
-use andante_base::{access::AccessToken, metrics::PeerCall, settings::Settings};
+use andante_base::{
+    access::{AccessToken, NewToken, Role},
+    metrics::PeerCall,
+    settings::Settings,
+};
 use andante_campaign::{
     proto::{Spec, State},
     token::{campaign_key, track_key},
@@ -13,7 +17,8 @@ use andante_client::{Client, ClientConfig};
 use andante_cluster::ShardId;
 use andante_testkit::{
     campaign::spec,
-    trio::{NODES, PATIENCE, ServedApi, Trio, request},
+    slates,
+    trio::{NODES, PATIENCE, ServedApi, Trio, slate_request},
     wires::Position,
 };
 use andante_virtual_time::{SeededRng, caller_env, wait_a_moment};
@@ -87,8 +92,8 @@ async fn a_pause_reaches_a_node_without_the_replica_long_before_its_next_call() 
             let changed = trio.node(0).campaigns().set_state(&id, "a", state, Version::ANY, trio.deadline());
             changed.await.expect("changes").expect("is there");
             sleep(Duration::from_millis(Settings::default().tick_ms)).await;
-            let reply = trio.node(outsider).router().score(&request("a", 1), trio.deadline()).await;
-            assert!(state == State::Active || reply.placements.is_empty(), "round {round}");
+            let placements = slates::placements(trio.node(outsider), &slate_request("a")).await;
+            assert!(state == State::Active || placements.is_empty(), "round {round}");
         }
     }
 }
@@ -156,6 +161,58 @@ async fn a_starting_node_refuses_an_unknown_access_token_only_after_it_has_caugh
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_starting_node_that_missed_a_revocation_only_shows_the_status_to_an_operator() {
+    let mut trio = Trio::start(1).await;
+    let mut tokens = Vec::new();
+    // A node that crashes may not know afterwards that its latest entry was committed, so a third token follows.
+    for role in [Role::Reader, Role::Operator, Role::Score] {
+        let new = NewToken { name: "a".into(), roles: [role].into_iter().collect(), owners: Vec::new(), ttl_ms: 0 };
+        let node = trio.node(0);
+        tokens.push(node.access().create(new, node.now_ms(), trio.deadline()).await.expect("creates").0);
+    }
+    let [revoked, operator, _] = &tokens[..] else { unreachable!("there are three roles") };
+    trio.crash(0).await;
+    let revoke = async {
+        while trio.node(1).access().revoke(revoked.id(), 0, trio.deadline()).await.is_err() {
+            wait_a_moment().await;
+        }
+    };
+    timeout(PATIENCE, revoke).await.expect("two nodes are a majority");
+    trio.crash(1).await;
+    trio.crash(2).await;
+
+    trio.run(0).await;
+    assert!(trio.node(0).access().find(revoked.id()).is_some());
+    let api = trio.serve_with_auth(0).await;
+    fn with<T: Default>(token: &AccessToken) -> Request<T> {
+        let mut request = Request::new(T::default());
+        request.metadata_mut().insert("authorization", format!("Bearer {}", token.reveal()).parse().expect("a header"));
+        request
+    }
+    let info = async |token: &AccessToken| {
+        let answer = ServerServiceClient::new(api.channel.clone()).get_server_info(with(token)).await;
+        answer.map_or_else(|status| status.code(), |_| Code::Ok)
+    };
+    let mut cluster = v1::cluster_service_client::ClusterServiceClient::new(api.channel.clone());
+    assert_eq!([info(revoked).await, info(operator).await], [Code::Unavailable; 2]);
+    assert_eq!(cluster.get_cluster_status(with(revoked)).await.expect_err("is refused").code(), Code::Unavailable);
+    let status = cluster.get_cluster_status(with(operator)).await.expect("answers").into_inner();
+    assert_eq!(status.health(), v1::ClusterHealth::Unavailable);
+
+    trio.run(1).await;
+    let first_answer = async {
+        loop {
+            match info(revoked).await {
+                Code::Unavailable => wait_a_moment().await,
+                code => return code,
+            }
+        }
+    };
+    assert_eq!(timeout(PATIENCE, first_answer).await.expect("the node catches up"), Code::Unauthenticated);
+    assert_eq!(info(operator).await, Code::Ok);
+}
+
+#[tokio::test(start_paused = true)]
 async fn bursts_of_slates_for_a_new_campaign_get_as_many_placements_without_the_replica_as_on_the_leader() {
     let (trio, _api, outsider) = with_outsider().await;
     let mut placed = [0, 0];
@@ -168,8 +225,7 @@ async fn bursts_of_slates_for_a_new_campaign_get_as_many_placements_without_the_
         let node = if number % 2 == 0 { trio.leader(&name).expect("a leader") } else { outsider };
         for requests in [12, 50] {
             for _ in 0..requests {
-                let reply = trio.node(node).router().score(&request(&name, 1), trio.deadline()).await;
-                placed[number % 2] += reply.placements.len();
+                placed[number % 2] += slates::placements(trio.node(node), &slate_request(&name)).await.len();
                 sleep(Duration::from_millis(30)).await;
             }
             sleep(Duration::from_millis(10_130)).await;

@@ -15,10 +15,10 @@ use andante_api::v1::{
 };
 use andante_base::{access::OPERATOR_TOKEN_FILE, rpc::Method};
 use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, score_request, spec},
+    served::{Served, Setup, TIMEOUT, spec},
+    slates,
     trio::streamed,
 };
-use andante_virtual_time::wait_a_moment;
 use prost::Message;
 use tokio::time::Instant;
 use tonic::{Code, Status, client::Grpc};
@@ -75,9 +75,29 @@ impl<'a> Caller<'a> {
     async fn with_token(&self, role: Role, owners: &[&str]) -> Result<Self, Status> {
         let roles = vec![role.into()];
         let owners = owners.iter().map(|owner| (*owner).to_owned()).collect();
-        let request = v1::CreateTokenRequest { name: "label".into(), roles, owners, ttl_ms: 0 };
+        let request = v1::CreateTokenRequest {
+            all_owners: Vec::is_empty(&owners),
+            name: "label".into(),
+            roles,
+            owners,
+            ttl_ms: 0,
+        };
         let created: v1::CreateTokenResponse = self.call(Method::CreateToken, request).await?;
         Ok(Self { served: self.served, token: created.token })
+    }
+
+    /// The token of a label that has no credit limit, and whose terms allow the campaigns of the test kit.
+    async fn trusted_label(&self, owners: &[&str]) -> Self {
+        let terms = v1::OwnerTerms {
+            min_price_micros: Some(1),
+            hold_ms: Some(spec("any").hold_ms),
+            credit_limit_micros: Some(-1),
+            ..Default::default()
+        };
+        for owner in owners {
+            self.set_terms(owner, terms).await;
+        }
+        self.with_token(Role::Campaign, owners).await.expect("creates")
     }
 
     async fn create(&self, spec: v1::CampaignSpec) {
@@ -339,6 +359,7 @@ impl<'a> Caller<'a> {
             | BeginRestore
             | RestoreCampaigns
             | FinishRestore
+            | ResumeCluster
             | ReportBackups => return None,
         })
     }
@@ -367,13 +388,7 @@ async fn with_rival() -> Served {
     };
     let tracks = v1::PutTracksRequest { tracks: [SECRET, NAMES[0]].map(track).into(), dry_run: false };
     operator.call::<_, ()>(Method::PutTracks, tracks).await.expect("puts");
-    let placement = loop {
-        assert!(Instant::now() < deadline, "there was no placement");
-        if let Some(placement) = router.score(&score_request(SECRET, 1), deadline).await.placements.pop() {
-            break placement;
-        }
-        wait_a_moment().await;
-    };
+    let placement = served.place(SECRET).await;
     router.report(&streamed(&placement.token), deadline).await;
     served
 }
@@ -382,7 +397,7 @@ async fn with_rival() -> Served {
 async fn no_rpc_shows_a_bound_token_more_of_another_owner_than_that_a_name_is_taken() {
     let served = with_rival().await;
     let operator = Caller::operator(&served);
-    let label = operator.with_token(Role::Campaign, &["label", "imprint"]).await.expect("creates");
+    let label = operator.trusted_label(&["label", "imprint"]).await;
     let creates =
         |method: &Method| matches!(method, Method::CreateCampaign | Method::ImportCampaigns | Method::CheckImport);
     let (creating, others): (Vec<Method>, Vec<Method>) = Method::ALL.iter().copied().partition(creates);
@@ -478,14 +493,14 @@ async fn only_operators_see_the_backups_in_a_shared_status() {
 async fn the_operator_sees_the_failures_of_an_actor_and_its_label_does_not() {
     let served = terms::guarded().await;
     let operator = Caller::operator(&served);
-    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    let label = operator.trusted_label(&["label"]).await;
     label.create(spec("a")).await;
     let actor = async |caller: &Caller<'_>| {
         let request = v1::ExplainCampaignRequest { name: "a".into() };
         caller.call::<_, v1::ExplainCampaignResponse>(Method::ExplainCampaign, request).await.expect("explains").actor
     };
     let send_traffic = async || {
-        operator.call::<_, ()>(Method::Score, score_request("track-a", 1)).await.expect("scores");
+        operator.call::<_, ()>(Method::BuildSlate, slates::request(&["track-a"])).await.expect("scores");
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     };
     send_traffic().await;

@@ -11,7 +11,7 @@ use andante_api::v1::{self, OutcomeKind, access_service_client::AccessServiceCli
 use andante_base::access::{CertificateSource, OPERATOR_TOKEN_FILE};
 use andante_cluster::{host::Join, security::JoinToken};
 use andante_server::node::{Node, NodeConfig, PeerConfig};
-use andante_testkit::served;
+use andante_testkit::{slates, };
 use andante_testkit::served::{Served, Setup, TIMEOUT, fields, spec, why};
 use base64::{
     Engine as _,
@@ -161,7 +161,8 @@ async fn no_secret_appears_in_a_log() {
     });
 
     let roles = [v1::Role::Score, v1::Role::Outcome, v1::Role::Campaign].map(Into::into).to_vec();
-    let request = v1::CreateTokenRequest { name: "radio".into(), roles, ttl_ms: 0, owners: Vec::new() };
+    let request =
+        v1::CreateTokenRequest { name: "radio".into(), roles, ttl_ms: 0, owners: Vec::new(), all_owners: false };
     let made = access.create_token(request).await.expect("is made").into_inner();
     let made_to_join = access.create_join_token(v1::CreateJoinTokenRequest { ttl_ms: 0 }).await.expect("is made");
     let made_to_join = made_to_join.into_inner().join_token;
@@ -195,12 +196,12 @@ async fn no_secret_appears_in_a_log() {
     campaign.create_campaign(request.clone()).await.expect("creates");
     let bad = v1::CreateCampaignRequest { spec: None, ..request };
     assert!(!fields(campaign.create_campaign(bad).await).is_empty());
-    let mut score = v1::score_service_client::ScoreServiceClient::with_interceptor(served.channel.clone(), authorize);
+    let mut ranker = v1::slate_service_client::SlateServiceClient::with_interceptor(served.channel.clone(), authorize);
     let placed = async {
         loop {
-            let answer = score.score(served::score_request("track-c1", 1)).await.expect("scores").into_inner();
-            if let Some(placement) = answer.placements.into_iter().next() {
-                return placement;
+            let answer = ranker.build_slate(slates::request_of("listener", "track-c1")).await.expect("builds").into_inner();
+            if let Some(placement) = answer.placements().next() {
+                return placement.clone();
             }
         }
     };

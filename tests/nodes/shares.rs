@@ -7,7 +7,8 @@ use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_cluster::ShardId;
 use andante_server::node::Node;
 use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, score_request, spec, why},
+    served::{Served, Setup, TIMEOUT, spec, why},
+    slates,
     trio::{NODES, Trio},
 };
 use andante_virtual_time::wait_a_moment;
@@ -29,10 +30,20 @@ async fn labels() -> (Served, Vec<String>) {
     let served = Served::start_as(Setup { auth: true, ..Setup::default() }).await;
     let operator = std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there");
     let mut tokens = vec![operator.trim().to_owned()];
+    let terms = Some(v1::OwnerTerms {
+        min_price_micros: Some(1_000),
+        hold_ms: Some(300_000),
+        max_campaigns: Some(0),
+        credit_limit_micros: Some(-1),
+        ..Default::default()
+    });
+    let request = with(&tokens[0], v1::SetTermsRequest { terms, ..Default::default() });
+    v1::owner_service_client::OwnerServiceClient::new(served.channel.clone()).set_terms(request).await.expect("sets");
     for (name, owner) in [("first", "north"), ("second", "north"), ("third", "south")] {
         let roles = vec![v1::Role::Campaign.into()];
         let owners = vec![owner.to_owned()];
-        let request = with(&tokens[0], v1::CreateTokenRequest { name: name.into(), roles, owners, ttl_ms: 0 });
+        let request =
+            with(&tokens[0], v1::CreateTokenRequest { name: name.into(), roles, owners, ttl_ms: 0, all_owners: false });
         let created = AccessServiceClient::new(served.channel.clone()).create_token(request).await.expect("creates");
         tokens.push(created.into_inner().token);
     }
@@ -128,7 +139,7 @@ async fn reports_beyond_a_share_wait_and_have_all_their_rows() {
 async fn the_wait_of_a_score_begins_when_its_connection_has_read_it() {
     let served = Served::start_as(Setup::on_real_time()).await;
     let begun = Instant::now();
-    let score = async || served.score().score(score_request("t", 0)).await.map(drop);
+    let score = async || served.slates().build_slate(slates::request(&["t"])).await.map(drop);
     join_all((0..100).map(|_| score())).await.into_iter().for_each(|scored| scored.expect("scores"));
     let waits = || metric(&served.node, r#"andante_work_wait_seconds_sum{class="scores",pool="scores"}"#);
     let waited = waits();

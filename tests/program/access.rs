@@ -83,7 +83,7 @@ fn with<T>(token: &str, message: T) -> Request<T> {
 
 async fn make(served: &Served, name: &str, roles: &[Role], ttl_ms: u64) -> v1::CreateTokenResponse {
     let roles = roles.iter().map(|role| role.number()).collect();
-    let request = v1::CreateTokenRequest { name: name.into(), roles, ttl_ms, owners: Vec::new() };
+    let request = v1::CreateTokenRequest { name: name.into(), roles, ttl_ms, owners: Vec::new(), all_owners: true };
     let mut client = AccessServiceClient::new(served.channel.clone());
     client.create_token(with(&operator(served.dir.path()), request)).await.expect("makes a token").into_inner()
 }
@@ -552,10 +552,22 @@ async fn what_is_asked_of_access_tokens_is_checked_by_field() {
         served::fields(client.create_token(with(&operator, request)).await)
     };
     let score = v1::Role::Score as i32;
-    let ok = v1::CreateTokenRequest { name: "a".into(), roles: vec![score], ttl_ms: 0, owners: Vec::new() };
+    let ok = v1::CreateTokenRequest {
+        name: "a".into(),
+        roles: vec![score],
+        ttl_ms: 0,
+        owners: Vec::new(),
+        all_owners: false,
+    };
     assert_eq!(create(v1::CreateTokenRequest { name: "A B".into(), ..ok.clone() }).await, ["name"]);
     assert_eq!(create(v1::CreateTokenRequest { roles: vec![], ..ok.clone() }).await, ["roles"]);
     assert_eq!(create(v1::CreateTokenRequest { roles: vec![score, 0], ..ok.clone() }).await, ["roles[1]"]);
+    for role in [v1::Role::Reader, v1::Role::Campaign] {
+        let unbound = v1::CreateTokenRequest { roles: vec![role.into()], ..ok.clone() };
+        assert_eq!(create(unbound.clone()).await, ["owners"]);
+        let both = v1::CreateTokenRequest { owners: vec!["label".into()], all_owners: true, ..unbound };
+        assert_eq!(create(both).await, ["all_owners"]);
+    }
     assert_eq!(create(v1::CreateTokenRequest { ttl_ms: 1, ..ok.clone() }).await, ["ttl_ms"]);
     let mut client = AccessServiceClient::new(served.channel.clone());
     let join = client.create_join_token(with(&operator, v1::CreateJoinTokenRequest { ttl_ms: 1 })).await;
@@ -629,7 +641,7 @@ async fn access_is_administered_from_a_shell() {
     assert!(AccessToken::parse(made["token"].as_str().expect("a token")).is_ok());
     assert_eq!(made["access_token"]["roles"], serde_json::json!(["score", "outcome"]));
     // For people: the token alone, so that it can be caught, and a warning beside it.
-    let plain = run(&["token", "create", "web", "--role", "campaign"]);
+    let plain = run(&["token", "create", "web", "--role", "campaign", "--all-owners"]);
     assert!(AccessToken::parse(plain.result.trim_end()).is_ok(), "one line, the token");
     assert!(plain.failure.contains("cannot be shown again"), "{}", plain.failure);
 
@@ -703,7 +715,8 @@ async fn a_dry_run_tells_a_reader_that_it_may_not_change_campaigns() {
     let served = Served::start_as(Setup { auth: true, ..Setup::on_real_time() }).await;
     let addr = served.grpc.to_string();
     let operator = operator(served.dir.path());
-    let made = access(&addr, Some(&operator), &["token", "create", "audit", "--role", "reader,feed,reversal"]);
+    let made =
+        access(&addr, Some(&operator), &["token", "create", "audit", "--role", "reader,feed,reversal", "--all-owners"]);
     let mut pause = Command::new(env!("CARGO_BIN_EXE_andante"));
     pause.args(["campaign", "pause", "a", "b", "--dry-run", "--addr", &addr, "--token", made.result.trim_end()]);
     let output = pause.output().expect("runs");

@@ -6,6 +6,7 @@ use andante_cli::exit_code::{REFUSED, UNAVAILABLE};
 use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::Value;
 
+use crate::common::slate;
 use crate::common::{ANDANTE, console::Guarded};
 
 fn items(list: &Value) -> &[Value] {
@@ -126,11 +127,11 @@ fn a_bundle_has_no_secret_and_only_operators_get_one() {
     node.cluster.restart(0);
 
     let label = node.run("access token create label --role campaign --owner northlight");
-    let reader = node.run("access token create office --role reader");
+    let reader = node.run("access token create office --role reader --all-owners");
     node.run("campaign create spring --owner northlight --track t --end +3d --budget 500.00 --price 0.02");
     let placement = until("a placement", || {
-        let score = format!("score --listener {LISTENER} --market SE --candidate t:0.9 --slots 1 --json");
-        serde_json::from_str::<Value>(&node.run(&score)).ok()?["placements"][0]["token"].as_str().map(str::to_owned)
+        let score = format!("{} --json", slate::command_for(LISTENER, "t"));
+        slate::token(&serde_json::from_str(&node.run(&score)).ok()?)
     });
     node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {placement}"));
     node.run("access rotate-keys");

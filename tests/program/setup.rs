@@ -69,8 +69,13 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
         );
         assert_eq!(book(&read("typo"), "b", "0.01"), 4, "{line}");
     }
-    let (_, notes) = node.to_file(&node.operator, "access token create all --role campaign", "all");
-    assert!(notes.contains("campaigns of all owners") && notes.contains("chmod 600"), "{notes}");
+    let (code, notes) = node.to_file(&node.operator, "access token create all --role campaign", "all");
+    assert!(code == 2 && notes.contains("--owner OWNER or --all-owners"), "{notes}");
+    for line in ["access token create all --role campaign --all-owners", "access join-token", "feed read audit"] {
+        assert_eq!(node.to_file(&node.operator, line, "secret").0, 0, "{line}");
+        let mode = fs::metadata(node.cluster.dir().join("secret")).expect("a file").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600, "{line}");
+    }
     let (_, notes) = node.to_file(&seller, "owner add free --set credit-limit=none", "free");
     assert!(notes.contains("has no credit limit"), "{notes}");
 

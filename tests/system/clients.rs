@@ -32,7 +32,15 @@ impl Nodes {
         let mut cluster = Mode::counted().start(3);
         let printed = |args: &[&str]| String::from_utf8_lossy(&cluster.command(0, args).stdout).trim().to_owned();
         fs::write(cluster.dir().join("ca.pem"), printed(&["access", "ca"])).expect("the folder can be written");
-        let token = printed(&["access", "token", "create", "music", "--role", "score,outcome,campaign,reversal,feed"]);
+        let token = printed(&[
+            "access",
+            "token",
+            "create",
+            "music",
+            "--role",
+            "score,outcome,campaign,reversal,feed",
+            "--all-owners",
+        ]);
         let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
         let money = ["--budget-micros", "10000000000", "--price-micros", "1000"];
         printed(&[&campaign[..], &money].concat());

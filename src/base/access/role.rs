@@ -92,6 +92,11 @@ impl Roles {
         self.0 & (1 << role as u8) != 0
     }
 
+    /// Whether a new token must say whose campaigns it covers. Sellers and operators always manage all owners.
+    pub fn needs_owners(self) -> bool {
+        self.allow(Role::Reader) && !self.allow(Role::Seller)
+    }
+
     /// Whether the set is empty.
     pub fn is_empty(self) -> bool {
         self.0 == 0
@@ -107,7 +112,7 @@ impl Roles {
     }
 
     /// Roles that this program does not know allow nothing.
-    pub(super) fn from_record(roles: &[i32]) -> Self {
+    pub fn from_record(roles: &[i32]) -> Self {
         roles.iter().filter_map(|number| Role::from_number(*number)).collect()
     }
 }

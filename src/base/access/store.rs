@@ -319,7 +319,7 @@ impl Access {
     }
 
     /// Applies the directory's tokens at once; the task that follows the directory may be later.
-    fn refresh(&self) {
+    pub fn refresh(&self) {
         refresh(&self.table, &self.callers, &self.host.directory().borrow());
     }
 }

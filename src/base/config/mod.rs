@@ -106,7 +106,8 @@ documented! {
         /// Additional host names and IP addresses to put in the certificate that the cluster issues, separated by
         /// commas. The console of a node without access tokens also answers under these names.
         pub tls_names: Option<String>,
-        /// Whether clients must send an access token: on, off or auto. Auto works as it does for `tls`.
+        /// Whether clients must send an access token: on, off or auto. Auto works as it does for `tls`, and `console_url`
+        /// also turns it on.
         pub auth: Switch,
         /// Let other machines use all three ports without TLS or authentication. Use it only in a trusted network.
         pub insecure: bool,
@@ -372,7 +373,9 @@ impl Config {
 
     /// Whether every call needs an access token.
     pub fn auth_on(&self) -> bool {
-        self.resolve(self.auth)
+        // A proxy lets other machines reach a loopback address.
+        let is_proxied = self.auth == Switch::Auto && self.console_url.is_some() && !self.insecure;
+        is_proxied || self.resolve(self.auth)
     }
 
     fn resolve(&self, switch: Switch) -> bool {
@@ -637,6 +640,13 @@ mod tests {
         assert_eq!(of("192.0.2.1:7400", true), (false, false));
         let asked = Config { tls: Switch::On, auth: Switch::On, ..Config::default() };
         assert_eq!((asked.validate(), asked.tls_on(), asked.auth_on()), (Ok(()), true, true));
+    }
+
+    #[test]
+    fn a_console_behind_a_proxy_needs_a_login_even_on_a_loopback_address() {
+        let proxied = Config { console_url: Some("https://tools.example/andante".into()), ..Config::default() };
+        assert_eq!((proxied.validate(), proxied.tls_on(), proxied.auth_on()), (Ok(()), false, true));
+        assert!(!Config { auth: Switch::Off, ..proxied }.auth_on());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! One [`Metrics`] per node, made at start and shared by `Arc`. All fields count without locks unless their doc says
 //! otherwise. Labels have few values, all known beforehand, except for the ids of nodes and, bounded, surfaces and
-//! campaigns ([`Metrics::set_campaign_stranded`]).
+//! the feed's readers. No label names a campaign or an owner, because the metrics need no access token.
 
 mod exposition;
 mod histogram;
@@ -43,9 +43,6 @@ use crate::{
 use andante_api::v1;
 use andante_campaign::proto;
 
-/// Campaigns whose stranded money is shown one by one: enough to act on, few enough for every scrape.
-pub const TOP_STRANDED: usize = 20;
-
 /// The gauge of a cluster setting.
 #[derive(Debug)]
 enum SettingGauge {
@@ -73,8 +70,6 @@ macro_rules! metrics {
             $(#[doc = $help] $visibility $field: $type,)+
             /// A gauge for each numeric row of [`ClusterSettings::TABLE`].
             cluster_settings: Vec<Option<SettingGauge>>,
-            /// Campaigns in `campaign_stranded_micros`.
-            stranded_campaigns: Mutex<Vec<String>>,
             /// The surfaces in the metrics of listener cost.
             surfaces: Mutex<Vec<String>>,
             /// The readers in the metrics of the feed.
@@ -103,7 +98,6 @@ macro_rules! metrics {
                             Kind::BySurface | Kind::Zones | Kind::Currency => None,
                         })
                         .collect(),
-                    stranded_campaigns: Mutex::default(),
                     surfaces: Mutex::default(),
                     feed_readers: Mutex::default(),
                     registry: registrar.registry,
@@ -309,8 +303,6 @@ metrics! {
         "Money reserved in open allowances, by shard";
     stranded_micros: GaugeBy<u32> = "stranded", "micros",
         "Reserved money that is not expected to be billed, by shard. It returns when its allowances close";
-    campaign_stranded_micros: GaugeBy<String> = "campaign_stranded", "micros",
-        "Reserved money that is not expected to be billed, for the 20 campaigns with the largest amounts";
 
     feed_lag: GaugeBy<String> = "feed_lag", "seconds",
         "Age of the oldest row that a reader of the feed has not acknowledged, in the shards that this node leads";
@@ -449,20 +441,6 @@ impl Metrics {
         self.stranded_micros.get_or_create(&label).set(gauge_value(money.stranded_micros));
     }
 
-    /// Shows the campaigns with the most stranded money, largest first, instead of those shown before; at most
-    /// [`TOP_STRANDED`] are kept. Takes a lock: for ticks, not for requests.
-    pub fn set_campaign_stranded(&self, top: &[(String, u64)]) {
-        let top = &top[..top.len().min(TOP_STRANDED)];
-        let mut shown = self.stranded_campaigns.lock();
-        for name in shown.iter().filter(|old| !top.iter().any(|(new, _)| new == *old)) {
-            self.campaign_stranded_micros.remove(&[("campaign", name.clone())]);
-        }
-        for (name, micros) in top {
-            self.campaign_stranded_micros.get_or_create(&[("campaign", name.clone())]).set(gauge_value(*micros));
-        }
-        *shown = top.iter().map(|(name, _)| name.clone()).collect();
-    }
-
     /// Shows the listener cost of these surfaces, which are sorted by name, and of no others.
     pub fn set_listener_costs(&self, costs: &[SurfaceCost]) {
         let mut shown = self.surfaces.lock();
@@ -529,7 +507,6 @@ mod tests {
         metrics.set_attention(|_| 0);
         metrics.set_findings(&[]);
         metrics.set_shard_money(0, ShardMoney::default());
-        metrics.set_campaign_stranded(&[("c".to_owned(), 1)]);
         metrics.set_listener_costs(&[SurfaceCost { surface: "radio".into(), ..SurfaceCost::default() }]);
         metrics.set_feed_readers(&BTreeMap::from([("r".to_owned(), [1, 2])]));
         let text = metrics.encode();
@@ -571,19 +548,6 @@ mod tests {
         assert!(text.contains("andante_rpc_requests_total{method=\"Score\",code=\"OK\"} 1\n"), "{text}");
         assert!(text.contains("andante_rpc_requests_total{method=\"Score\",code=\"CANCELLED\"} 1\n"), "{text}");
         assert!(text.contains("andante_rpc_duration_seconds_count{method=\"Score\"} 2\n"), "{text}");
-    }
-
-    #[test]
-    fn stranded_money_of_campaigns_is_bounded_and_forgets_the_old() {
-        let metrics = Metrics::new();
-        let many: Vec<(String, u64)> = (0..50).map(|i| (format!("c{i}"), 1_000 - i)).collect();
-        metrics.set_campaign_stranded(&many);
-        metrics.set_campaign_stranded(&many[1..]);
-        let text = metrics.encode();
-        let shown = text.lines().filter(|l| l.starts_with("andante_campaign_stranded_micros{")).count();
-        assert_eq!(shown, TOP_STRANDED);
-        assert!(!text.contains("campaign=\"c0\""), "{text}");
-        assert!(text.contains("andante_campaign_stranded_micros{campaign=\"c20\"} 980\n"), "{text}");
     }
 
     #[test]

@@ -195,8 +195,8 @@ fn write(
     let partial = root.join(PARTIAL);
     fs::create_dir_all(&partial)?;
     remove_abandoned(&partial)?;
-    // Other users' programs read these files, so the umask decides about their permissions.
-    let mut written = tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(&partial)?;
+    // These files have listeners' plays. Programs of other users can read them only through the group.
+    let mut written = tempfile::Builder::new().permissions(Permissions::from_mode(0o640)).tempfile_in(&partial)?;
     written.write_all(content)?;
     written.as_file().sync_all()?;
     // If the directory is exchanged after this check, the partial file goes with it, and cannot be renamed.

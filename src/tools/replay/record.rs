@@ -10,6 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{File, OpenOptions},
     io::{BufRead, BufReader, Write},
+    os::unix::fs::OpenOptionsExt as _,
     path::Path,
 };
 
@@ -44,7 +45,12 @@ impl Writer {
         for (i, campaign) in planned.iter().enumerate() {
             text += &format!("campaign {i} {} {}\n", campaign.name, campaign.price_micros);
         }
-        let file = std::fs::write(path, text).and_then(|()| OpenOptions::new().append(true).open(path));
+        // Whoever has a token can report its play.
+        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path).and_then(|mut file| {
+            file.set_len(0)?;
+            file.write_all(text.as_bytes())?;
+            Ok(file)
+        });
         Ok(Writer { file: file.with_context(|| format!("cannot write the --record file {}", path.display()))? })
     }
 

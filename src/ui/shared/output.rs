@@ -10,7 +10,7 @@ use std::{
 
 use serde::Serialize;
 
-use super::{failure::Failure, look::printable};
+use super::{exit_code::REFUSED, failure::Failure, look::printable};
 
 /// Clears a terminal and begins at its top, as other watching programs do.
 const CLEAR: &str = "\x1b[2J\x1b[H";
@@ -55,6 +55,16 @@ impl Output {
         Ok(answer.map(|answer| matches!(answer.to_lowercase().as_str(), "y" | "yes")))
     }
 
+    /// States a danger in full sentences, and fails unless a person says yes. Without a terminal, it names `--yes`.
+    pub async fn approve(self, danger: &str, question: &str) -> anyhow::Result<()> {
+        let refusal = match self.confirm(format!("{danger}\n{question}")).await? {
+            Some(true) => return Ok(()),
+            Some(false) => "nothing was changed".to_owned(),
+            None => format!("nothing was changed. {danger} To accept that, add --yes"),
+        };
+        Err(Failure::new(REFUSED, refusal).into())
+    }
+
     /// Prints a result: as JSON on one line, or as text.
     pub fn result<T: Serialize>(self, value: &T, text: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
         self.next(value, text)?;
@@ -97,21 +107,19 @@ impl Output {
         Ok(())
     }
 
-    /// Takes away the access of other users if standard output is a file, because a secret is about to be printed.
+    /// Takes away the access of other users if standard output is a file. Call it before printing secrets or listeners.
     pub fn make_private(self) {
-        if let Some(file) = shared_file() {
-            // The owner of a file can always change its mode. Anybody else gets the warning.
-            let _ = file.set_permissions(Permissions::from_mode(0o600));
+        let Ok(file) = Self::file() else { return };
+        let is_shared = file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o077 != 0);
+        // Only the owner of a file can change its mode.
+        if is_shared && let Err(error) = file.set_permissions(Permissions::from_mode(0o600)) {
+            self.note(format_args!("warning: other users can read the output file, whose mode cannot be set: {error}"));
         }
-        self.warn_unless_private();
     }
 
-    /// Warns if standard output is a file that other users can read. A command of an earlier release leaves the file as it
-    /// is, because a service that runs as another user may rely on that.
-    pub fn warn_unless_private(self) {
-        if shared_file().is_some() {
-            self.note("warning: other users can read the file with this secret. Run `chmod 600` on it");
-        }
+    /// A second descriptor for standard output.
+    pub fn file() -> io::Result<File> {
+        Ok(File::from(io::stdout().as_fd().try_clone_to_owned()?))
     }
 
     /// Prints a note for people to standard error; nothing with `--json`.
@@ -133,13 +141,6 @@ impl Output {
         let text = if self.json { failure.to_json().to_string() } else { format!("error: {failure}") };
         is_read(writeln!(io::stderr().lock(), "{}", printable(&text))).unwrap_or(true)
     }
-}
-
-/// Standard output, if it is a file that other users can read.
-fn shared_file() -> Option<File> {
-    let file = File::from(io::stdout().as_fd().try_clone_to_owned().ok()?);
-    let metadata = file.metadata().ok()?;
-    (metadata.is_file() && metadata.permissions().mode() & 0o044 != 0).then_some(file)
 }
 
 /// Whether somebody reads what was written.

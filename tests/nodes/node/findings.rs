@@ -11,7 +11,8 @@ use andante_campaign::{
 use andante_client::{Client, ClientConfig};
 use andante_testkit::{
     findings::{ROUND, until_warns, warnings},
-    served::{Served, Setup, TIMEOUT, score_request, spec},
+    served::{Served, Setup, TIMEOUT, spec},
+    slates,
     trio::streamed,
 };
 use andante_virtual_time::{caller_env, wait_a_moment};
@@ -30,14 +31,15 @@ async fn a_token_in_use_is_named_before_it_expires_and_its_caller_afterwards() {
     let operator = connect(&std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there"));
     let create = async |name: &str| {
         let roles = vec![v1::Role::Score.into()];
-        let request = v1::CreateTokenRequest { name: name.into(), roles, owners: vec![], ttl_ms: 20 * DAY_MS };
+        let request =
+            v1::CreateTokenRequest { name: name.into(), roles, owners: vec![], ttl_ms: 20 * DAY_MS, all_owners: false };
         operator.create_token(request).await.expect("creates")
     };
     let revoke = async |token: &v1::CreateTokenResponse| {
         let id = token.access_token.clone().expect("is set").id;
         operator.revoke_token(v1::RevokeTokenRequest { id }).await.expect("revokes");
     };
-    let scores = async |token: &str| connect(token).score(score_request("track", 1)).await.is_ok();
+    let scores = async |token: &str| connect(token).request_slate(&slates::request(&["track"])).await.is_ok();
     let replaced = create("replaced").await;
     let forgotten = create("forgotten").await;
     let unused = create("unused").await;
@@ -94,13 +96,18 @@ async fn a_labels_token_raises_nothing_and_a_missing_role_only_warns() {
     let operator = connect(&std::fs::read_to_string(served.dir.path().join(OPERATOR_TOKEN_FILE)).expect("is there"));
     let create = async |owners: &[&str], ttl_ms| {
         let owners = owners.iter().map(|owner| (*owner).to_owned()).collect();
-        let request =
-            v1::CreateTokenRequest { name: "reader".into(), roles: vec![v1::Role::Reader.into()], owners, ttl_ms };
+        let request = v1::CreateTokenRequest {
+            all_owners: Vec::is_empty(&owners),
+            name: "reader".into(),
+            roles: vec![v1::Role::Reader.into()],
+            owners,
+            ttl_ms,
+        };
         operator.create_token(request).await.expect("creates")
     };
     let label = create(&["lowtide"], DAY_MS).await;
     let is_silent_after_a_mistake = async || {
-        connect(&label.token).score(score_request("track", 1)).await.expect_err("is refused");
+        connect(&label.token).request_slate(&slates::request(&["track"])).await.expect_err("is refused");
         sleep(ROUND).await;
         warnings(&served.node).await.is_empty()
     };
@@ -111,7 +118,7 @@ async fn a_labels_token_raises_nothing_and_a_missing_role_only_warns() {
     operator.revoke_token(v1::RevokeTokenRequest { id }).await.expect("revokes");
     assert!(is_silent_after_a_mistake().await, "when it was revoked");
 
-    connect(&create(&[], 0).await.token).score(score_request("track", 1)).await.expect_err("lacks the role");
+    connect(&create(&[], 0).await.token).request_slate(&slates::request(&["track"])).await.expect_err("lacks the role");
     until_warns(&served.node, &["callers_refused"]).await;
 }
 
@@ -134,7 +141,7 @@ async fn an_exporter_that_has_stopped_is_named_until_its_reader_is_deleted() {
 async fn a_month_that_cannot_close_is_named_with_its_cause() {
     let fixture = Fixture::start().await;
     fixture.create(fixture::spec("a")).await;
-    let placement = fixture.place(&fixture::request("track-a", 1)).await;
+    let placement = fixture.place(&fixture::request("track-a")).await;
     fixture.report(&placement.token, v1::OutcomeKind::Stream, 60_000).await;
     fixture.clock.pass(3 * HOUR_MS);
     fixture.pass_until("its allowances have closed", || fixture.open_micros("a") == 0).await;
@@ -142,6 +149,10 @@ async fn a_month_that_cannot_close_is_named_with_its_cause() {
     sleep(4 * ROUND).await;
     fixture.clock.step(40 * DAY_MS);
     let fixture = fixture.restart().await;
+    let said = until_warns(&fixture.node, &["month_overdue", "clock_unconfirmed"]).await;
+    assert!(said.contains("is overdue: the cluster has no currency"), "{said}");
+    fixture.set_currency().await;
+    sleep(4 * ROUND).await;
     let said = until_warns(&fixture.node, &["month_overdue", "clock_unconfirmed"]).await;
     assert!(said.contains("is overdue: the clock is not confirmed"), "{said}");
 
@@ -195,8 +206,14 @@ impl Service {
         let clock = Arc::new(MovedClock::default());
         let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
         let end_ms = served.node.now_ms() + 60 * DAY_MS;
-        let late_window_ms = Some(7 * DAY_MS);
-        served.create(v1::CampaignSpec { end_ms, late_window_ms, budget_micros: 1 << 44, ..spec("a") }).await;
+        let euro = "EUR".to_owned().try_into().expect("a currency");
+        let deadline = Instant::now() + ROUND;
+        served
+            .node
+            .change_cluster_settings(|settings| settings.currency = euro, None, deadline)
+            .await
+            .expect("changes");
+        served.create(v1::CampaignSpec { end_ms, budget_micros: 1 << 44, ..spec("a") }).await;
         Self { served, clock, unreported: Vec::new() }
     }
 
@@ -260,7 +277,7 @@ async fn the_unissued_tokens_of_a_crashed_node_are_no_missing_reports() {
         fixture.create(proto::Spec { end_ms, budget_micros: 1 << 44, ..fixture::spec(name) }).await;
     }
     for _ in 0..500 {
-        fixture.score(&v1::ScoreRequest { offers: true, ..fixture::request("track-a", 0) }).await;
+        fixture.score(&v1::ScoreRequest { offers: true, ..fixture::preview("track-a") }).await;
         wait_a_moment().await;
     }
     let fixture = fixture.crash().await;
@@ -278,7 +295,7 @@ async fn the_unissued_tokens_of_a_crashed_node_are_no_missing_reports() {
     assert_eq!(warnings(&fixture.node).await, []);
 
     for track in ["track-a", "track-b"].repeat(25) {
-        fixture.place(&fixture::request(track, 1)).await;
+        fixture.place(&fixture::request(track)).await;
     }
     close_allowances().await;
     let said = until_warns(&fixture.node, &["reports_stopped"]).await;

@@ -4,14 +4,14 @@ use andante_api::{
     reason,
     v1::{self, CampaignSpec, DecisionReason, OwnerTerms, Role},
 };
-use andante_base::rpc::Method;
+use andante_base::{rpc::Method, settings::ClusterSettings};
 use andante_client::{Client, ClientConfig};
 use andante_rules::review::stored_settings;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
     trio::{Trio, streamed},
 };
-use andante_virtual_time::{caller_env, wait_a_moment};
+use andante_virtual_time::caller_env;
 use futures::future::join_all;
 use prost_types::FieldMask;
 use tokio::time::Instant;
@@ -66,21 +66,15 @@ impl Caller<'_> {
         let request = v1::SetTermsRequest { owner: owner.into(), terms: Some(terms), ..Default::default() };
         self.call(Method::SetTerms, request).await.expect("sets")
     }
-
-    async fn warnings_of_a_new_token(&self) -> String {
-        let roles = vec![Role::Campaign.into()];
-        let owners = vec!["label".into()];
-        let request = v1::CreateTokenRequest { name: "other".into(), roles, owners, ttl_ms: 0 };
-        self.call::<_, v1::CreateTokenResponse>(Method::CreateToken, request).await.expect("creates").warnings.concat()
-    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_defaults() {
+async fn in_an_older_cluster_a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_defaults() {
     let served = guarded().await;
+    let as_before = |settings: &mut ClusterSettings| *settings = ClusterSettings::default();
+    served.node.change_cluster_settings(as_before, None, Instant::now() + TIMEOUT).await.expect("changes");
     let operator = Caller::operator(&served);
     let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
-    assert!(operator.warnings_of_a_new_token().await.contains("andante owner set-terms --default"));
     let cheap = CampaignSpec { price_micros: 1, ..bare("cheap", 9) };
     label.create(cheap.clone()).await;
     let early = CampaignSpec { name: "early".into(), ..cheap.clone() };
@@ -90,8 +84,6 @@ async fn a_token_keeps_its_rights_until_terms_bind_every_path_and_supply_its_def
 
     let misfits = operator.set_terms("", OwnerTerms::default()).await.misfits;
     assert_eq!(misfits.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["cheap", "early"]);
-    let warnings = operator.warnings_of_a_new_token().await;
-    assert!(warnings.contains("no credit limit") && !warnings.contains("no terms"), "{warnings}");
     label.try_create(early).await.expect("a retry is still recognised");
     let new = CampaignSpec { name: "new".into(), ..cheap.clone() };
     assert_eq!(fields(label.try_create(new.clone()).await), ["spec.price_micros"]);
@@ -140,13 +132,7 @@ async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
     let priced = |name, budget| CampaignSpec { budget_micros: budget * UNIT, price_micros: 4 * UNIT, ..spec(name) };
     // The flight is so short that the only play is due at once.
     operator.create(CampaignSpec { end_ms: served.node.now_ms() + 60_000, ..priced("a", 4) }).await;
-    let placement = loop {
-        assert!(Instant::now() < deadline, "there was no placement");
-        if let Some(placement) = router.score(&score_request("track-a", 1), deadline).await.placements.pop() {
-            break placement;
-        }
-        wait_a_moment().await;
-    };
+    let placement = served.place("track-a").await;
     router.report(&streamed(&placement.token), deadline).await;
     operator.set_state(Method::DeleteCampaign, "a").await.expect("deletes");
     assert!(is_limited(operator.try_create(priced("b", 7)).await));
@@ -204,7 +190,7 @@ async fn concurrent_writes_on_all_nodes_stay_within_the_credit_limit() {
 async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other_reasons_stay_hidden() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
-    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    let label = operator.trusted_label(&["label"]).await;
     for (name, owner) in [("own", "label"), ("rival", "rival")] {
         operator.create(CampaignSpec { owner: owner.into(), track_ids: vec!["t".into()], ..spec(name) }).await;
     }
@@ -289,7 +275,7 @@ async fn both_spellings_of_a_name_are_one_owner() {
     let composed = "Caf\u{e9}";
     let decomposed = "Cafe\u{301}";
     let operator = Caller::operator(&served);
-    let label = operator.with_token(Role::Campaign, &[decomposed]).await.expect("creates");
+    let label = operator.trusted_label(&[decomposed]).await;
     label.create(CampaignSpec { owner: decomposed.into(), ..spec("a") }).await;
     for (caller, owner) in [(&label, composed), (&label, decomposed), (&operator, composed), (&operator, decomposed)] {
         let list = v1::ListCampaignsRequest { owner: owner.into(), ..Default::default() };
@@ -305,7 +291,7 @@ async fn both_spellings_of_a_name_are_one_owner() {
 async fn only_an_operator_can_give_up_late_plays() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
-    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    let label = operator.trusted_label(&["label"]).await;
     label.create(CampaignSpec { price_micros: 1, ..bare("a", 9) }).await;
     let accepted_loss_micros = Some(UNIT);
     let delete = v1::DeleteCampaignRequest { name: "a".into(), accepted_loss_micros, ..Default::default() };
@@ -326,7 +312,7 @@ async fn only_an_operator_can_give_up_late_plays() {
 async fn a_charge_uses_credit_at_once() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
-    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    let label = operator.trusted_label(&["label"]).await;
     let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
     operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
     let create = |name, budget| label.try_create(CampaignSpec { price_micros: 1, ..bare(name, budget) });
@@ -354,13 +340,7 @@ async fn a_campaign_with_a_name_in_an_older_form_counts_towards_the_credit_limit
     let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
     operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
     assert!(is_limited(operator.try_create(priced("b", 7)).await));
-    let placement = loop {
-        assert!(Instant::now() < deadline, "there was no placement");
-        if let Some(placement) = router.score(&score_request("track-a", 1), deadline).await.placements.pop() {
-            break placement;
-        }
-        wait_a_moment().await;
-    };
+    let placement = served.place("track-a").await;
     router.report(&streamed(&placement.token), deadline).await;
     operator.set_state(Method::DeleteCampaign, "a").await.expect("deletes");
     assert!(is_limited(operator.try_create(priced("b", 7)).await), "its spend stays booked");

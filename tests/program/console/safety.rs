@@ -4,6 +4,7 @@ use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::Value;
 
 use super::{ANDANTE, Guarded, http::Visitor, routes};
+use crate::common::slate;
 
 const SETTINGS: &str = "--budget 500.00 --price 0.02 --end +2h";
 /// These routes need no token.
@@ -20,7 +21,7 @@ fn a_login_lasts_until_the_logout_or_the_revocation_and_its_token_stays_secret()
         assert_eq!(json.status, 401, "{method} {path}: {json:?}");
     }
 
-    let token = node.run("access token create office --role reader");
+    let token = node.run("access token create office --role reader --all-owners");
     // The secret may contain underscores itself.
     let secret = token.splitn(3, '_').nth(2).expect("a secret");
     let refused = stranger.post("/login", &format!("token={token}0"));
@@ -74,14 +75,13 @@ fn roles_and_owners_limit_every_page() {
         let tracks = format!("--track shared,{name}-track --label team={name}-team");
         node.run(&format!("campaign create {name} --owner {owner} {tracks} {SETTINGS}"));
         let token = until("a placement", || {
-            let score = format!("score --listener l --market SE --candidate {name}-track:0.9 --slots 1 --json");
-            let reply: Value = serde_json::from_str(&node.run(&score)).expect("JSON");
-            reply["placements"][0]["token"].as_str().map(str::to_owned)
+            let score = format!("{} --json", slate::command(&format!("{name}-track")));
+            slate::token(&serde_json::from_str(&node.run(&score)).expect("JSON"))
         });
         node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {token}"));
     }
     let visitor = |options: &str| node.log_in(&node.run(&format!("access token create visitor {options}")));
-    let reader = visitor("--role reader");
+    let reader = visitor("--role reader --all-owners");
     let ranker = visitor("--role score");
     let label = visitor("--role campaign --owner northlight");
     let operator = node.log_in(&node.operator);

@@ -19,7 +19,7 @@ const SCORE: &str = "score --listener anna --market SE --candidate hit:1";
 const PLACEHOLDERS: [(&str, &str, &str, &str); 3] = [
     ("{token}", SCORE, "--slots 1", "/placements/0/token"),
     ("{quote}", SCORE, "--offers", "/offers/0/quote"),
-    ("{access}", "access token create spare", "--role reader", "/access_token/id"),
+    ("{access}", "access token create spare", "--role score", "/access_token/id"),
 ];
 
 fn filled(node: &Node, line: &str) -> String {

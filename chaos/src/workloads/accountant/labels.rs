@@ -25,7 +25,13 @@ impl<'a> Accountant<'a> {
     pub(super) async fn admit(&self, owner: usize) -> Checked<Caller<'a>> {
         let owners = vec![OWNERS[owner].to_owned()];
         let roles = vec![v1::Role::Campaign.into()];
-        let request = v1::CreateTokenRequest { name: TOKEN_NAME.into(), roles, ttl_ms: 0, owners: owners.clone() };
+        let request = v1::CreateTokenRequest {
+            name: TOKEN_NAME.into(),
+            roles,
+            ttl_ms: 0,
+            owners: owners.clone(),
+            all_owners: false,
+        };
         let label = Caller::with_token(self.client, self.caller.get(&request).await?.token);
         expect_everywhere(&label, Ok(owners)).await?;
         let rival = label.ask(&v1::GetOwnerRequest { owner: OWNERS[1 - owner].into(), with_usage: true }).await;

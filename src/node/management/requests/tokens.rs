@@ -29,6 +29,13 @@ pub async fn prepare(
     if roles.has(Role::Seller) {
         management.require_level(feature::ACCOUNTS, "tokens with the role seller")?;
     }
+    if request.all_owners && !request.owners.is_empty() {
+        return Err(ApiError::invalid("all_owners", "must not be set together with owners"));
+    }
+    if roles.needs_owners() && request.owners.is_empty() && !request.all_owners {
+        let why = "must name the owners whose campaigns the token covers, unless `all_owners` is set";
+        return Err(ApiError::invalid("owners", why));
+    }
     let owners = request.owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
     let new = NewToken { name: request.name, roles, owners, ttl_ms: request.ttl_ms };
     new.check()?;

@@ -2,7 +2,10 @@
 
 use std::{
     collections::HashMap,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll},
     time::Duration,
 };
@@ -32,7 +35,7 @@ const OPEN: &str = "/grpc.health.v1.Health/";
 /// How often an idle stream checks its token.
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// When a caller should retry a token that a starting node does not know yet.
+/// When a caller should retry a token that a starting node cannot check yet.
 const RETRY_AFTER_MS: u64 = 200;
 
 /// What a call needs.
@@ -73,11 +76,13 @@ struct Guard {
     rules: Rules,
     /// Whether authentication is on.
     authenticates: bool,
+    /// Whether the node's tokens reflect every change from before its start.
+    knows_tokens: AtomicBool,
 }
 
 impl AuthLayer {
     pub(super) fn new(node: Arc<Node>, authenticates: bool) -> Self {
-        Self(Arc::new(Guard { node, rules: Rules::new(), authenticates }))
+        Self(Arc::new(Guard { node, rules: Rules::new(), authenticates, knows_tokens: false.into() }))
     }
 }
 
@@ -114,18 +119,25 @@ impl Guard {
             // Nodes of a lower level would ignore the person's owners.
             require_level(&self.node, feature::LABEL_ACCESS, "people who sign on through a proxy")?;
         }
+        let may_be_outdated = person.is_none() && !self.knows_tokens();
         let denied = match (needs, self.authenticate(request, method, person.as_deref())) {
             (Needs::Nothing, _) => return Ok(()),
+            // A node without a majority never catches up, and the status is what tells the operator how to recover.
+            (_, Ok(token)) if method == Some(Method::GetClusterStatus) && token.roles.has(Role::Operator) => {
+                return Ok(());
+            }
+            // The token may have been revoked or created while this node was down.
+            (_, Ok(_) | Err(Denied::Unknown)) if may_be_outdated => {
+                let reason = "this node cannot check access tokens, because it has not reached a majority of the \
+                              cluster since its start. An operator can still run `andante cluster status`";
+                let error = ReadError::Unavailable { reason: reason.to_owned(), retry_after_ms: RETRY_AFTER_MS };
+                return Err(ApiError::Read(error).into());
+            }
             (Needs::Role(role), Ok(token)) if !token.roles.allow(role) => Denied::Role(role),
             (_, Ok(token)) if !token.owners.is_empty() && method.is_some_and(|method| !method.admits_bound()) => {
                 Denied::Bound
             }
             (_, Ok(_)) => return Ok(()),
-            // A client gives up after UNAUTHENTICATED, but this node may only lack the token's entry in its directory.
-            (_, Err(Denied::Unknown)) if !self.node.has_caught_up() => {
-                let reason = "this node has just started, and cannot check the access token yet".to_owned();
-                return Err(ApiError::Read(ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS }).into());
-            }
             (_, Err(denied)) => denied,
         };
         if let (Needs::Role(role), None) = (needs, &person) {
@@ -138,6 +150,19 @@ impl Guard {
         }
         tracing::debug!(path = request.uri().path(), why = %denied, "call refused");
         Err(status)
+    }
+
+    fn knows_tokens(&self) -> bool {
+        if self.knows_tokens.load(Ordering::Acquire) {
+            return true;
+        }
+        if !self.node.has_caught_up() {
+            return false;
+        }
+        // The task that follows the directory may not have run yet.
+        self.node.access().refresh();
+        self.knows_tokens.store(true, Ordering::Release);
+        true
     }
 
     fn authenticate<B>(

@@ -131,9 +131,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether its catalog has been in sync with every shard, so that its replies to Score can be complete.
+    /// Whether it knows the access tokens, and its catalog has been in sync with every shard, so that its replies to
+    /// Score can be complete.
     pub(crate) fn has_been_in_sync(&self) -> bool {
-        self.topology.ready().is_ok()
+        self.has_caught_up() && self.topology.ready().is_ok()
     }
 
     /// Whether the node has begun to stop.
@@ -147,9 +148,12 @@ impl Node {
         self.host.is_out_of_service()
     }
 
-    /// Resolves when its catalog has been in sync with every shard.
+    /// Resolves when [`Node::has_been_in_sync`] holds.
     pub(crate) async fn until_in_sync(&self) {
         self.topology.until_ready().await;
+        while !self.has_caught_up() {
+            tokio::time::sleep(start::CATCH_UP_PAUSE).await;
+        }
     }
 
     /// Its identity.
@@ -289,6 +293,7 @@ impl Node {
         };
         match self.topology.shards.iter().find(|shard| !has_leader(shard)) {
             Some(shard) => Err(format!("shard {} has no known leader", shard.id)),
+            None if !self.has_caught_up() => Err("the node has not read the cluster's directory yet".into()),
             None => self.topology.ready(),
         }
     }

@@ -1,10 +1,10 @@
 //! Looks at all parts of the node once a second: for its metrics, its recent activity and its own condition.
 
-use std::{cmp::Reverse, collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc};
 
 use andante_actor::shard::Role;
 use andante_base::{
-    metrics::{Metrics, ShardMoney, Space, TOP_STRANDED},
+    metrics::{Metrics, ShardMoney, Space},
     rpc::Method,
     surface_list::CachedNames,
     telemetry,
@@ -199,7 +199,6 @@ fn lag(topology: &Topology, metrics: &Metrics) {
 /// Books and actors keep the sums: it costs the same with any number of campaigns.
 fn money(topology: &Topology, metrics: &Metrics) {
     let shown = |micros: u128| u64::try_from(micros).unwrap_or(u64::MAX);
-    let mut stranded = Vec::new();
     for shard in topology.shards.iter() {
         let totals = shard.book().totals();
         let money = ShardMoney {
@@ -208,13 +207,7 @@ fn money(topology: &Topology, metrics: &Metrics) {
             stranded_micros: shown(shard.stranded.total_micros()),
         };
         metrics.set_shard_money(shard.id.0, money);
-        stranded.extend(shard.stranded.most(TOP_STRANDED).into_iter().map(|(micros, key)| (micros, key, shard)));
     }
-    stranded.sort_unstable_by_key(|(micros, key, _)| (Reverse(*micros), *key));
-    let named = stranded
-        .into_iter()
-        .filter_map(|(micros, key, shard)| Some((shard.cell(key)?.view().settings.name.to_string(), micros)));
-    metrics.set_campaign_stranded(&named.take(TOP_STRANDED).collect::<Vec<_>>());
     metrics.cells.set(topology.shards.iter().map(|shard| shard.cell_count() as i64).sum());
 }
 

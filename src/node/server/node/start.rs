@@ -54,7 +54,7 @@ use super::{
 
 /// The timeout of a start. A single node leads all its shards within moments, unless its disk is slow.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
+pub(super) const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
 
 impl Node {
     /// Recovers or creates the node's state, joins a cluster if it is configured to, and starts the shards. A single

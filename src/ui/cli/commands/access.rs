@@ -9,6 +9,7 @@ use std::{
 };
 
 use andante_api::v1::{self, Role};
+use andante_base::access::Roles;
 use andante_client::Authority;
 use andante_ui_shared::{
     connect::Common,
@@ -83,6 +84,7 @@ enum TokenCommand {
     /// Create an access token and print it. It cannot be shown again.
     #[command(after_help = "Examples:
   andante access token create radio --role score,outcome --ttl 90d
+  andante access token create analyst --role reader --all-owners
   andante access token create admin --role operator")]
     Create(Create),
     /// List all access tokens, without their secrets.
@@ -107,9 +109,12 @@ struct Create {
     #[arg(long, value_name = "TIME", value_parser = time::life)]
     ttl: Option<u64>,
     /// Limit the token to the campaigns of this owner. Repeat the option for several owners. The roles can then only be
-    /// campaign and reader. By default the token covers all owners.
+    /// campaign and reader.
     #[arg(long = "owner", value_name = "OWNER", value_parser = andante_ui_shared::typed::filter)]
     owners: Vec<String>,
+    /// Let the token cover the campaigns of all owners. The roles campaign and reader need this option or --owner.
+    #[arg(long, conflicts_with = "owners")]
+    all_owners: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -199,14 +204,19 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.json());
     let common = args.common().clone();
     match args.command {
-        Command::Token(Tokens { command: TokenCommand::Create(Create { name, roles, ttl, owners, .. }) }) => {
-            let roles = roles.into_iter().map(Role::into).collect();
-            let request = v1::CreateTokenRequest { name, roles, ttl_ms: ttl.unwrap_or(0), owners };
+        Command::Token(Tokens { command: TokenCommand::Create(create) }) => {
+            let Create { name, roles, ttl, owners, all_owners, .. } = create;
+            let roles: Vec<i32> = roles.into_iter().map(Role::into).collect();
+            if owners.is_empty() && !all_owners && Roles::from_record(&roles).needs_owners() {
+                let choice = "say whose campaigns the token covers, with --owner OWNER or --all-owners";
+                return Err(Failure::usage(choice).into());
+            }
+            let request = v1::CreateTokenRequest { name, roles, ttl_ms: ttl.unwrap_or(0), owners, all_owners };
             let created = common.client()?.create_token(request).await?;
+            output.make_private();
             // The secret alone, so that a script can store it.
             output.result(&created, |created| created.token.clone())?;
             output.note(format_args!("store this token now, because it cannot be shown again"));
-            output.warn_unless_private();
             created.warnings.iter().for_each(|warning| output.note(format_args!("warning: {warning}")));
         }
         Command::Token(Tokens { command: TokenCommand::List(_) }) => {
@@ -224,9 +234,9 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::JoinToken(JoinToken { ttl, .. }) => {
             let request = v1::CreateJoinTokenRequest { ttl_ms: ttl };
             let made = common.client()?.create_join_token(request).await?;
+            output.make_private();
             output.result(&made, |made| made.join_token.clone())?;
             output.note(format_args!("the join token is valid until {}", time::show(made.expires_ms)));
-            output.warn_unless_private();
         }
         Command::Ca(Ca { fingerprint, .. }) => {
             let shown = authority(&common, fingerprint.as_deref(), output).await?;
@@ -244,15 +254,7 @@ async fn rotate_keys(RotateKeys { drop_old, yes, common }: RotateKeys, output: O
                         longer be reversed.";
     let client = common.client()?;
     if drop_old && !yes {
-        match output.confirm(format!("{LOSS}\nDrop the keys now?")).await? {
-            Some(true) => {}
-            Some(false) => return Err(Failure::new(REFUSED, "nothing was changed").into()),
-            None => {
-                return Err(
-                    Failure::new(REFUSED, format!("nothing was changed. {LOSS} To accept that, add --yes")).into()
-                );
-            }
-        }
+        output.approve(LOSS, "Drop the keys now?").await?;
     }
     let rotation = client.rotate_token_keys(v1::RotateTokenKeysRequest { drop_old }).await?;
     output.result(&rotation, |v1::RotateTokenKeysResponse { current, next, mints_from_ms, dropped }| {

@@ -28,10 +28,7 @@ pub async fn token_warnings(
     deadline: Instant,
 ) -> Vec<String> {
     if bound_to.is_empty() {
-        let is_for_a_label = roles.has(Role::Campaign) && !roles.allow(Role::Seller);
-        let warning = "this token can read and change the campaigns of all owners, and no terms apply to it. If it is \
-                       for a label, revoke it, and use `andante owner add`";
-        return Vec::from_iter(is_for_a_label.then(|| warning.to_owned()));
+        return Vec::new();
     }
     // A warning from an earlier copy of the accounts is better than no token.
     let _ = management.accounts.catch_up_all(part_of(deadline).min(Instant::now() + OPTIONAL_WAIT)).await;

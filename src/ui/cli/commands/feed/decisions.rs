@@ -35,6 +35,7 @@ pub(super) struct Args {
 
 pub(super) async fn run(Args { sample, reader, omit_listeners, common }: Args) -> anyhow::Result<()> {
     let stream = common.client()?.watch_decisions(WatchDecisionsRequest { reader, sample_share: sample });
+    Output::new(common.json).make_private();
     let stop = CancellationToken::new();
     tokio::select! {
         biased;

@@ -40,7 +40,9 @@ pub(super) async fn run(Args { mut listeners, file, common }: Args) -> anyhow::R
         }
     }
     let listeners = common.client()?.look_up_listeners(&listeners).await?;
-    Output::new(common.json).result(&LookUpListenersResponse { listeners }, |response| {
+    let output = Output::new(common.json);
+    output.make_private();
+    output.result(&LookUpListenersResponse { listeners }, |response| {
         let mut table = table(["listener", "hash"]);
         for ListenerHashes { listener_id, hashes } in &response.listeners {
             table.add_rows(hashes.iter().map(|hash| [in_line(listener_id).to_string(), hash.clone()]));
