@@ -179,13 +179,17 @@ fn three_nodes_become_one_under_load_and_nothing_acknowledged_is_lost() {
     let cluster = Cluster::start(Setup::new(env!("CARGO_BIN_EXE_andante"), 3, 4));
     until("three replicas", || status(&cluster, 0).filter(|status| are_spread(status, 3, 0)));
     let is_over = AtomicBool::new(false);
+    let unconfirmed = cluster.try_command(0, &["cluster", "decommission", "3"]);
+    let said = String::from_utf8_lossy(&unconfirmed.stderr);
+    assert!(unconfirmed.status.code() == Some(4) && said.contains("only one node votes"), "{said}");
     let (created, removed) = thread::scope(|scope| {
         let writer = scope.spawn(|| {
             let names = (0..).map(|at| format!("campaign-{at}")).take_while(|_| !is_over.load(Ordering::Relaxed));
             names.filter(|name| create(&cluster, name).status.success()).collect::<Vec<_>>()
         });
         // Checked only when the writer has ended.
-        let removed = ["3", "2"].map(|node| cluster.try_command(0, &["cluster", "decommission", node, "--wait"]));
+        let remove = |node| cluster.try_command(0, &["cluster", "decommission", node, "--wait", "--yes"]);
+        let removed = ["3", "2"].map(remove);
         is_over.store(true, Ordering::Relaxed);
         (writer.join().expect("it ends"), removed)
     });

@@ -53,8 +53,11 @@ fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
     desk.run(&format!("backup create {backup}"));
     let restored = Desk(Cluster::start(Setup::new(ANDANTE, 1, 3)));
     restored.run(&format!("backup restore {backup}"));
-    assert_eq!((export(&restored), restored.json(show)), (rows, desk.json(show)));
-    assert_eq!(restored.json("opt-in withdraw --all --owner north")["next_month"]["removed"], 3);
+    assert_eq!(export(&restored), rows);
+    assert_eq!(restored.json(show)["stopped"], "the whole cluster is paused after a restore or a recovery");
+    restored.run("cluster resume");
+    assert_eq!(restored.json(show), desk.json(show));
+    assert_eq!(restored.json("opt-in withdraw --all --owner north --yes")["next_month"]["removed"], 3);
 }
 
 #[test]
@@ -70,11 +73,9 @@ fn a_list_that_may_be_misread_removes_nothing_and_an_import_says_whose_rights_ch
         "id,isrc,artist,owner\n007,SEABC2700001,LiSA,north\nn-2,SEABC2700002,LISA,north\nn-3,,LiSA & Bo,north\n";
     assert_eq!(with(register, "track import FILE").0, Some(0));
     desk.run("opt-in set --all --owner north");
-    for (text, why) in [
-        ("id,isrc\nn-2,SEABC2700001\n", "belongs to the track \"007\""),
-        ("id\n1001\n1002\nn-2\n", "no known ids"),
-        ("id\n7\nn-2\nn-3\n", "removed the zeros"),
-    ] {
+    for (text, why) in
+        [("id,isrc\nn-2,SEABC2700001\n", "belongs to the track \"007\""), ("id\n7\nn-2\nn-3\n", "removed the zeros")]
+    {
         let (code, said) = with(text, "opt-in set FILE --owner north");
         assert!(code == Some(4) && said.contains(why) && said.contains("no track is removed"), "{said}");
     }
@@ -90,4 +91,28 @@ fn a_list_that_may_be_misread_removes_nothing_and_an_import_says_whose_rights_ch
     let changes =
         ["the owner changes from \"north\" to \"Imprint\": 1 track (n-2)", "no longer eligible: 1 track (n-2)"];
     assert!(changes.iter().all(|change| said.contains(change)), "{said}");
+}
+
+#[test]
+fn withdrawing_most_of_a_selection_needs_a_yes() {
+    let desk = Desk::new();
+    let file = desk.path("tracks.csv");
+    desk.run("cluster settings --set listener_cost_limit=0.01");
+    desk.run("opt-in set --track a,b,c,d,e,f,g,h --owner north");
+    fs::write(&file, "<html>\n<h1>502 Bad Gateway</h1>\n</html>\n").expect("writes");
+    for (change, code, left) in [
+        (&*format!("set {file}"), 4, 8),
+        ("set --track a,b,c", 4, 8),
+        ("set --track a --from next-month", 4, 8),
+        ("withdraw --all", 4, 8),
+        ("withdraw --all --dry-run", 0, 8),
+        ("set --track a,b,c,d", 0, 4),
+        ("set --track a --yes", 0, 1),
+        ("withdraw --track a", 0, 0),
+    ] {
+        let (exit, said) = desk.attempt(&format!("opt-in {change} --owner north"));
+        assert!(exit == Some(code) && said.contains("add --yes") == (code == 4), "{change}: {said}");
+        let shown = desk.json("opt-in withdraw --all --dry-run --owner north");
+        assert_eq!(shown["next_month"]["removed"], left, "{change}");
+    }
 }

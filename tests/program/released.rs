@@ -215,6 +215,7 @@ fn a_listing_allows_additions_and_new_names_but_no_removal_or_change() {
 #[test]
 fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_defaults() {
     let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));
+    let bench = json_of(&cluster, "bench --rate 1 --seconds 1 --warm-up 0 --campaigns 20 --timeout-ms 60000");
     let checked = json_of(&cluster, "node --check");
     let values = checked["values"].as_array().expect("a list").iter();
     let configuration: Value = values.map(|it| (it["key"].as_str().expect("a key"), it["value"].clone())).collect();
@@ -232,8 +233,10 @@ fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_default
     let keys = released["configuration"].as_object().expect("keys").keys();
     keys.for_each(|key| assert!(configuration.get(key).is_some(), "the configuration key {key} is gone"));
 
-    let bench = json_of(&cluster, "bench --rate 1 --seconds 1 --warm-up 0 --campaigns 20 --timeout-ms 60000");
     contains(&bench, &json!({"flow": "offers", "lists": "packed"}), "bench");
+    let beside_a_campaign = run(&cluster, "bench");
+    let said = String::from_utf8_lossy(&beside_a_campaign.stderr);
+    assert!(beside_a_campaign.status.code() == Some(4) && said.contains("other campaigns, such as \"a\""), "{said}");
 }
 
 #[test]

@@ -155,19 +155,23 @@ fn a_plain_date_is_in_the_zone_of_the_campaign() {
 }
 
 #[test]
-fn every_edit_that_moves_a_running_campaign_into_the_future_gets_a_warning() {
+fn every_edit_that_moves_a_running_campaign_into_the_future_needs_a_yes() {
     let desk = Desk::new();
     for (name, start) in [("a", "-1h"), ("b", "-1h"), ("c", "-1h"), ("later", "+1d")] {
         desk.run(&format!(
             "campaign create {name} --owner o --track t --start={start} --end +9d --budget 5.00 --price 0.02"
         ));
     }
-    for options in [" --update --dry-run", " --update"] {
+    for (options, exit) in [(" --update --dry-run", 0), (" --update", 4), (" --update --yes", 0)] {
         let (code, said) = import(&desk, &["name|start", "a|+2d", "later|+2d"], &[], options);
-        assert!(code == Some(0) && said.contains("the start of 1 running campaign into the future (a)."), "{said}");
+        assert!(code == Some(exit) && said.contains("the start of 1 running campaign into the future (a)."), "{said}");
     }
-    let warnings = |name: &str| desk.json(&format!("campaign update {name} --start +3d"))["warnings"].to_string();
+    for line in ["campaign update b --start +3d", "campaign update c later --start +4d", "campaign end b c"] {
+        let (code, said) = desk.attempt(line);
+        assert!(code == Some(4) && said.contains("add --yes"), "{said}");
+    }
+    let warnings = |name: &str| desk.json(&format!("campaign update {name} --start +3d --yes"))["warnings"].to_string();
     assert!(warnings("b").contains("into the future") && !warnings("later").contains("into the future"));
-    let said = desk.run("campaign update c later --start +4d");
+    let said = desk.run("campaign update c later --start +4d --yes");
     assert_eq!(Vec::from_iter(said.lines().map(|line| line.contains("warning"))), [true, false, false], "{said}");
 }

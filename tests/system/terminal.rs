@@ -25,7 +25,7 @@ fn on_a_terminal_many_campaigns_end_only_after_a_yes() {
     }
     for (answer, code, state) in [("", 4, "ACTIVE"), ("y", 0, "ENDED")] {
         let (exit, screen) = on_terminal(&desk, "campaign end --for-owner o", answer);
-        assert!(exit == Some(code) && screen.contains("End 2 campaigns (a, b)? They cannot be resumed."), "{screen}");
+        assert!(exit == Some(code) && screen.contains("This ends 2 campaigns (a, b), which cannot be"), "{screen}");
         assert_eq!(desk.json("campaign get b")["campaign"]["state"], state);
     }
 }

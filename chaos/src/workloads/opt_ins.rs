@@ -97,6 +97,7 @@ async fn change(client: &Client, owner: &str) {
         action: action.into(),
         from_next_month,
         track_count: Some(tracks.len() as u64),
+        may_withdraw_most: true,
         ..Default::default()
     };
     let request = v1::ChangeSelectionRequest { change: Some(change), tracks };

@@ -43,6 +43,10 @@ pub struct CreateTokenRequest {
     /// and it cannot see the cluster's status. This needs feature level 4.
     #[prost(string, repeated, tag = "4")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Lets the token cover the campaigns of all owners. The roles `campaign` and `reader` need either this or `owners`,
+    /// unless the token also has the role `seller` or `operator`.
+    #[prost(bool, tag = "5")]
+    pub all_owners: bool,
 }
 /// The response of CreateToken.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1460,6 +1464,10 @@ pub struct GetLiftResponse {
     /// Without an estimate, about how many more hold-outs are needed.
     #[prost(uint64, tag = "9")]
     pub held_out_needed: u64,
+    /// The number of campaigns that no other field includes, because their two groups may not have reached a cap alike. They
+    /// were measured before feature level 9, or with a PromotionHistory without `keeps_measured`.
+    #[prost(uint64, tag = "10")]
+    pub campaigns_biased: u64,
 }
 /// The placements of one group of listeners.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -1573,6 +1581,7 @@ pub struct ReportSummary {
     pub undated_micros: u64,
     /// Whether billings, credits or adjustments of the period may be missing. That is so after a restore or a forced
     /// recovery. It is also so if the period began over 400 days ago, unless the report is a closed month's statement.
+    /// A report without a period begins with the first statement of its owners.
     #[prost(bool, tag = "8")]
     pub may_be_incomplete: bool,
     /// The decimals of the currency's minor unit, such as 2 for EUR and 0 for JPY. Not set if the currency has no name.
@@ -7680,7 +7689,7 @@ pub struct BeginRestoreRequest {
     /// The tracks that were blocked in the cluster that was backed up. They are blocked before any campaign delivers.
     #[prost(message, repeated, tag = "8")]
     pub blocked_tracks: ::prost::alloc::vec::Vec<BlockedTrack>,
-    /// When the backup began, in UTC milliseconds. Statements say that they may lack what was billed after this time.
+    /// The last moment that the backup has, in UTC milliseconds. Statements say that they may lack what was billed after this time.
     #[prost(uint64, tag = "9")]
     pub backup_ms: u64,
 }
@@ -7729,6 +7738,16 @@ pub struct FinishRestoreRequest {
 /// The response of FinishRestore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishRestoreResponse {}
+/// The request of ResumeCluster.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeClusterRequest {}
+/// The response of ResumeCluster.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ResumeClusterResponse {
+    /// Whether the cluster was paused before this call.
+    #[prost(bool, tag = "1")]
+    pub was_paused: bool,
+}
 /// The request of ReportBackups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportBackupsRequest {
@@ -7903,10 +7922,8 @@ pub mod backup_service_client {
         }
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It then applies the backup's settings, except those for healing and balancing.
-        /// For `promoted_share` and `skip_margin`,
-        /// it keeps the cluster's own value if that is lower, and for `late_window_ms` if it is higher. Finally it locks all
-        /// shards for everything but the restore.
+        /// that number. It pauses the cluster until ResumeCluster, and replaces the default terms and the settings with those of
+        /// the backup, except the settings for healing and balancing. Finally it locks all shards for everything but the restore.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -7961,7 +7978,7 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "RestoreCampaigns"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Compares the restored campaigns with the backup. If they match, the campaigns start delivering. Otherwise the call
+        /// Compares the restored campaigns with the backup. If they match, the shards accept changes again. Otherwise the call
         /// fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -7987,6 +8004,34 @@ pub mod backup_service_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("andante.v1.BackupService", "FinishRestore"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Lifts the pause with which a cluster starts after a restore, or after a recovery that may lack writes. During that
+        /// pause no campaign and no opt-in promotes a track. The call changes the state of no campaign, so a paused one stays paused.
+        ///
+        /// Safe to repeat.
+        pub async fn resume_cluster(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ResumeClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeClusterResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.BackupService/ResumeCluster",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.BackupService", "ResumeCluster"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this once a minute. If several
@@ -8061,10 +8106,8 @@ pub mod backup_service_server {
         ) -> std::result::Result<tonic::Response<Self::ReadShardStream>, tonic::Status>;
         /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
         /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It then applies the backup's settings, except those for healing and balancing.
-        /// For `promoted_share` and `skip_margin`,
-        /// it keeps the cluster's own value if that is lower, and for `late_window_ms` if it is higher. Finally it locks all
-        /// shards for everything but the restore.
+        /// that number. It pauses the cluster until ResumeCluster, and replaces the default terms and the settings with those of
+        /// the backup, except the settings for healing and balancing. Finally it locks all shards for everything but the restore.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -8085,7 +8128,7 @@ pub mod backup_service_server {
             tonic::Response<super::RestoreCampaignsResponse>,
             tonic::Status,
         >;
-        /// Compares the restored campaigns with the backup. If they match, the campaigns start delivering. Otherwise the call
+        /// Compares the restored campaigns with the backup. If they match, the shards accept changes again. Otherwise the call
         /// fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -8094,6 +8137,17 @@ pub mod backup_service_server {
             request: tonic::Request<super::FinishRestoreRequest>,
         ) -> std::result::Result<
             tonic::Response<super::FinishRestoreResponse>,
+            tonic::Status,
+        >;
+        /// Lifts the pause with which a cluster starts after a restore, or after a recovery that may lack writes. During that
+        /// pause no campaign and no opt-in promotes a track. The call changes the state of no campaign, so a paused one stays paused.
+        ///
+        /// Safe to repeat.
+        async fn resume_cluster(
+            &self,
+            request: tonic::Request<super::ResumeClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ResumeClusterResponse>,
             tonic::Status,
         >;
         /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this once a minute. If several
@@ -8419,6 +8473,51 @@ pub mod backup_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/andante.v1.BackupService/ResumeCluster" => {
+                    #[allow(non_camel_case_types)]
+                    struct ResumeClusterSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::ResumeClusterRequest>
+                    for ResumeClusterSvc<T> {
+                        type Response = super::ResumeClusterResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ResumeClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::resume_cluster(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ResumeClusterSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/andante.v1.BackupService/ReportBackups" => {
                     #[allow(non_camel_case_types)]
                     struct ReportBackupsSvc<T: BackupService>(pub Arc<T>);
@@ -8574,8 +8673,8 @@ pub struct BuildSlateRequest {
     pub pinned_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The promotions that one listener has had within the longest window of a frequency cap, which is at most seven days. Add
-/// each placement of a response, including hold-outs. Remove one when you report it as NOT_USED. Keep at least the latest
-/// 2,000. The two lists have one entry for each promotion, in any order.
+/// each placement of a response, including hold-outs. Remove one when you report it as NOT_USED, unless its request had a
+/// `hold_out_share`. Keep at least the latest 2,000. The two lists have one entry for each promotion, in any order.
 ///
 /// Requests with a history and requests without one do not count each other's placements. Concurrent requests for one
 /// listener may each give up to the cap. The cluster must use feature level 8 or later, and otherwise ignores the history.
@@ -8592,6 +8691,10 @@ pub struct PromotionHistory {
     /// The time of each placement, in UTC milliseconds.
     #[prost(uint64, repeated, tag = "2")]
     pub times_ms: ::prost::alloc::vec::Vec<u64>,
+    /// Says that you keep the unused placements of requests with a `hold_out_share`, as described above. Without this field,
+    /// GetLift gives no estimate under a cap, because held-out listeners may reach the cap sooner than the others.
+    #[prost(bool, tag = "3")]
+    pub keeps_measured: bool,
 }
 /// The response of BuildSlate.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9035,7 +9138,8 @@ pub struct Placement {
         serde(serialize_with = "crate::json::token::serialize")
     )]
     pub token: ::prost::alloc::vec::Vec<u8>,
-    /// The time until which the token is guaranteed to be billable, in UTC milliseconds. Report outcomes before then.
+    /// The time until which the token is guaranteed to be billable, in UTC milliseconds. Report outcomes before then. A
+    /// hold-out lasts until the end of the campaign's late window, so that a play on a later day still counts for lift.
     #[prost(uint64, tag = "5")]
     pub expires_ms: u64,
     /// What the campaign pays if the token bills, in micros. It is 0 for a hold-out. It may be 0 for other placements until
@@ -9096,7 +9200,7 @@ pub enum DecisionReason {
     Unspecified = 0,
     /// The response has the campaign's offer, placement or preview score for this candidate.
     Promoted = 1,
-    /// The campaign is paused or ended, or is being deleted.
+    /// The campaign is paused or ended, or is being deleted. The whole cluster may also be paused after a restore.
     NotActive = 2,
     /// The campaign's flight has not started or is over.
     OutsideFlight = 3,
@@ -9808,6 +9912,7 @@ pub mod score_service_client {
         /// from that report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. Any
         /// other placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until
         /// it is released or the cap's window ends. A node that restarts forgets those placements, even if they were reported late.
+        /// A placement that counts for lift counts for a whole window from its claim, whatever is reported.
         ///
         /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
         /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
@@ -9884,6 +9989,7 @@ pub mod score_service_server {
         /// from that report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. Any
         /// other placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until
         /// it is released or the cap's window ends. A node that restarts forgets those placements, even if they were reported late.
+        /// A placement that counts for lift counts for a whole window from its claim, whatever is reported.
         ///
         /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
         /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
@@ -12642,6 +12748,9 @@ pub struct SelectionChange {
     /// so a REPLACE needs it.
     #[prost(uint64, optional, tag = "9")]
     pub track_count: ::core::option::Option<u64>,
+    /// Allows the change to withdraw more than half of a month's tracks. An `etag` allows that too.
+    #[prost(bool, tag = "11")]
+    pub may_withdraw_most: bool,
 }
 /// One message of ChangeSelection. A message can have up to 1 MiB, which is always enough for 1,000 tracks.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -13002,9 +13111,7 @@ pub struct OptInRecord {
 pub enum SelectionAction {
     /// Never valid.
     Unspecified = 0,
-    /// They become the whole selection. If a refused entry may have meant a selected track, no track is removed. If most
-    /// entries are not in the register although it has tracks of the owner, or if most have spaces, the unknown ones are
-    /// refused.
+    /// They become the whole selection. If a refused entry may have meant a selected track, no track is removed.
     Replace = 1,
     /// They are added to the selection.
     Add = 2,

@@ -70,7 +70,7 @@ impl Mix {
     pub fn specs(&self, end_ms: u64) -> Vec<CampaignSpec> {
         let spec = |i: usize| CampaignSpec {
             name: self.campaign(i),
-            owner: "andante-bench".into(),
+            owner: super::OWNER.into(),
             track_ids: (0..TRACKS).map(|track| self.track(i, track)).collect(),
             end_ms,
             budget_micros: BUDGET_MICROS,

@@ -12,6 +12,7 @@ mod search;
 
 use std::time::Duration;
 
+use andante_api::v1::ListCampaignsRequest;
 use andante_client::{Client, ClientConfig};
 
 pub use load::Load;
@@ -19,6 +20,9 @@ pub use mix::Mix;
 pub use plot::plot;
 pub use report::{ClaimFigures, Latency, Report, Trial};
 pub use search::highest_rate;
+
+/// The owner of the benchmark's campaigns.
+const OWNER: &str = "andante-bench";
 
 /// What to measure.
 #[derive(Debug, Clone)]
@@ -53,6 +57,26 @@ pub enum Progress<'a> {
 pub async fn level_without_offers(config: &ClientConfig) -> Option<u32> {
     let status = Client::production(config.clone()).ok()?.cluster_status().await.ok()?;
     Some(status.feature_level).filter(|level| (1..andante_base::feature::OFFERS).contains(level))
+}
+
+/// Returns the name of a campaign that no benchmark has created, if the cluster has one.
+///
+/// # Errors
+/// The campaigns cannot be listed.
+pub async fn other_campaign(config: &ClientConfig) -> anyhow::Result<Option<String>> {
+    let client = Client::production(config.clone())?;
+    let mut request = ListCampaignsRequest { with_opt_ins: true, page_size: 1_000, ..Default::default() };
+    loop {
+        let page = client.list_campaigns(request.clone()).await?;
+        let mut specs = page.campaigns.into_iter().filter_map(|campaign| campaign.spec);
+        if let Some(other) = specs.find(|spec| spec.owner != OWNER) {
+            return Ok(Some(other.name));
+        }
+        if page.next_page_token.is_empty() {
+            return Ok(None);
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 /// Creates campaigns, measures, and deletes them.

@@ -14,7 +14,12 @@ use tonic::{Code, Status};
 use super::Caller;
 
 pub(super) fn change(action: SelectionAction, owner: &str) -> SelectionChange {
-    SelectionChange { action: action.into(), owner: owner.into(), ..SelectionChange::default() }
+    SelectionChange {
+        action: action.into(),
+        owner: owner.into(),
+        may_withdraw_most: true,
+        ..SelectionChange::default()
+    }
 }
 
 impl Caller<'_> {
@@ -95,7 +100,9 @@ async fn a_label_has_one_selection_within_its_terms() {
     let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
     let [replace, add, remove] =
         [SelectionAction::Replace, SelectionAction::Add, SelectionAction::Remove].map(|action| change(action, ""));
-    let refusal = label.select(&replace, "a").await.expect_err("there is no limit");
+    andante_testkit::slates::remove_cost_limit(&served.node).await;
+    let of_staff = change(SelectionAction::Replace, "label");
+    let refusal = operator.select(&of_staff, "a").await.expect_err("there is no limit");
     assert!(refusal.message().contains("--set listener_cost_limit="), "{refusal}");
     operator.limit_listener_cost().await;
     operator.set_terms("", OwnerTerms { max_campaigns: Some(1), ..OwnerTerms::default() }).await;

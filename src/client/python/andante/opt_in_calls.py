@@ -49,6 +49,7 @@ class OptInCalls:
         surfaces: Sequence[str] | None = None,
         dry_run: bool = False,
         etag: str = "",
+        may_withdraw_most: bool = False,
         deadline_s: float = IMPORT_DEADLINE_S,
     ) -> messages.SelectionDifference:
         """Replaces the selection with these tracks, adds them or removes them. Check `refused` in the result.
@@ -59,6 +60,7 @@ class OptInCalls:
             markets: The new markets of the whole selection. An empty list means all, and None keeps the present ones.
             surfaces: The same for surfaces.
             etag: The `before.etag` of a dry run, to apply the change only if the selection is still the same.
+            may_withdraw_most: Allows the change to withdraw more than half of the tracks. An etag allows that too.
 
         Raises:
             StaleEtagError: The selection has changed since the dry run.
@@ -77,6 +79,7 @@ class OptInCalls:
             all_tracks=all_tracks,
             dry_run=dry_run,
             etag=etag,
+            may_withdraw_most=may_withdraw_most,
             track_count=len(entries),
         )
         starts = range(0, len(entries), MESSAGE_TRACKS)

@@ -59,7 +59,9 @@ impl v1::opt_in_service_server::OptInService for OptInHandler {
                 let why = format!("must have 1 to {WITHDRAWN_MAX} entries, but has {}", tracks.len());
                 return Err(ApiError::invalid("tracks", why));
             }
-            let asked = v1::SelectionChange { owner, action: SelectionAction::Remove.into(), ..Default::default() };
+            let action = SelectionAction::Remove.into();
+            // The caller has named each track, and a takedown must not wait for a confirmation.
+            let asked = v1::SelectionChange { owner, action, may_withdraw_most: true, ..Default::default() };
             let tracks = tracks.into_iter().map(|track| v1::OptInTrack { track, artist: String::new() }).collect();
             let difference = change::run(api.management(), &book_caller(&extensions), asked, tracks, deadline).await?;
             Ok(v1::WithdrawTracksResponse { difference: Some(difference) })

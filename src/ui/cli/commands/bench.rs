@@ -9,7 +9,7 @@ use andante_tools::{
     bench::{self, Mix, Options, Progress},
     load::{Flow, Lists},
 };
-use andante_ui_shared::{connect::Reach, failure::Failure, look::bar, output::Output, typed};
+use andante_ui_shared::{connect::Reach, exit_code::REFUSED, failure::Failure, look::bar, output::Output, typed};
 use anyhow::Context as _;
 
 const EXAMPLES: &str = "Examples:
@@ -163,6 +163,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let chosen = args.chosen_flow()?;
     let output = Output::new(args.json);
     let mut options = args.options(chosen.unwrap_or(Flow::Offers))?;
+    if let Some(name) = bench::other_campaign(&options.client).await? {
+        let why = format!(
+            "the cluster has other campaigns, such as {name:?}. The benchmark would bill invented plays into its \
+             statements, and distort its forecasts. Use a cluster of its own"
+        );
+        return Err(Failure::new(REFUSED, why).into());
+    }
     if options.mix.flow == Flow::Offers
         && let Some(level) = bench::level_without_offers(&options.client).await
     {

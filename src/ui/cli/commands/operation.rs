@@ -93,7 +93,7 @@ pub(super) struct Several<First: clap::Args> {
 pub(super) struct Remove {
     #[command(flatten)]
     pub(super) on: OnNode,
-    /// Do not ask for confirmation if only one voter would be left. Without a terminal, the command never asks.
+    /// Do not ask for confirmation if only one voter would be left.
     #[arg(long)]
     yes: bool,
 }
@@ -301,18 +301,16 @@ pub(super) async fn move_replica(args: Move) -> anyhow::Result<ExitCode> {
 pub(super) async fn remove(kind: OperationKind, args: Remove, others: Vec<u64>) -> anyhow::Result<ExitCode> {
     let Remove { on, yes } = args;
     let output = Output::new(on.how.common.json);
-    if others.is_empty() && !yes && !on.how.dry_run && output.can_ask() {
+    if others.is_empty() && !yes && !on.how.dry_run {
         let mut nodes = on.how.common.client()?.cluster_status().await?.nodes;
         nodes.retain(|node| !node.serve_only);
         if nodes.len() == 3 && nodes.iter().any(|node| node.node_id == on.node) {
-            let question = format!(
+            let danger = format!(
                 "Without node {}, only one node votes and the other is a standby. The cluster then stops if that one node \
-                 fails. Remove the node anyway?",
+                 fails.",
                 on.node
             );
-            if output.confirm(question).await? != Some(true) {
-                return Err(Failure::new(REFUSED, "nothing was changed").into());
-            }
+            output.approve(&danger, "Remove the node anyway?").await?;
         }
     }
     on_node(kind, on, others).await

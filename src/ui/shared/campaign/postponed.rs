@@ -4,7 +4,6 @@
 use andante_api::v1::FieldChange;
 
 use crate::{
-    failure::{Failure, REFUSED},
     look::{counted, first_of},
     output::Output,
 };
@@ -34,13 +33,10 @@ pub fn warning(names: &[String]) -> Option<String> {
     })
 }
 
-/// Asks on a terminal whether to go on despite the [`warning`].
+/// Fails unless a person accepts the [`warning`].
 pub async fn confirm(warning: Option<String>, output: Output) -> anyhow::Result<()> {
     let Some(warning) = warning else { return Ok(()) };
-    match output.confirm(format!("warning: {warning}\nMove the start anyway?")).await? {
-        Some(false) => Err(Failure::new(REFUSED, "nothing was changed").into()),
-        _ => Ok(()),
-    }
+    output.approve(&format!("warning: {warning}."), "Move the start anyway?").await
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Management, WriteError,
     requests::{admission, blocked::read_directory, error::ApiError},
-    selection::{self, Change, Plan, Room, Selection},
+    selection::{self, Change, NEXT_MONTH, Plan, Room, Selection, THIS_MONTH},
 };
 
 /// The attempts of one change. A raised fence, a round of writes and each interference take one.
@@ -63,8 +63,10 @@ pub async fn run(
         // Planning takes far longer than reading, so this refusal comes before it.
         check_count(management, resolved.change.tracks.len() as u64)?;
     }
-    let job =
-        Job { management, caller, owner, change: &resolved.change, etag: &asked.etag, is_limited: true, deadline };
+    let etag = &asked.etag;
+    let may_withdraw_most = asked.may_withdraw_most || asked.dry_run || !etag.is_empty();
+    let change = &resolved.change;
+    let job = Job { management, caller, owner, change, etag, is_limited: true, may_withdraw_most, deadline };
     let (before, plan) = if asked.dry_run { job.plan(&job.room(0), true).await? } else { job.make().await? };
     let mut difference = selection::difference(&before, &plan.after).await;
     difference.before = Some(lists::summary(management, caller, &before).await);
@@ -87,7 +89,8 @@ pub(in crate::requests) async fn follow_pause(
 ) -> Result<(), ApiError> {
     let selection = management.carriers.selection(owner, management.agreed_ms(), deadline).await?;
     let change = &selection.change_after_pause().await;
-    Job { management, caller, owner, change, etag: "", is_limited: false, deadline }.make().await.map(drop)
+    let job = Job { management, caller, owner, change, etag: "", is_limited: false, may_withdraw_most: true, deadline };
+    job.make().await.map(drop)
 }
 
 /// The most tracks that a caller may opt in for an owner. Terms limit only the tokens that are bound to owners.
@@ -110,6 +113,23 @@ fn check_count(management: &Management, count: u64) -> Result<(), ApiError> {
     Err(WriteError::Limited { reason }.into())
 }
 
+/// Refuses a change that withdraws more than half of a month's tracks, as a wrong file would.
+async fn check_withdrawal(before: &Selection, after: &Selection) -> Result<(), ApiError> {
+    let difference = selection::difference(before, after).await;
+    for (month, changed) in [(THIS_MONTH, difference.this_month), (NEXT_MONTH, difference.next_month)] {
+        let removed = changed.unwrap_or_default().removed;
+        let selected = before.len(month);
+        if 2 * removed > selected {
+            let tracks = words::counted(selected, "opted-in track");
+            return Err(ApiError::Impossible(format!(
+                "nothing was changed, because this would withdraw {removed} of {tracks}. To accept that, add --yes, \
+                 or set `may_withdraw_most` in the API"
+            )));
+        }
+    }
+    Ok(())
+}
+
 #[derive(Clone, Copy)]
 struct Job<'a> {
     management: &'a Management,
@@ -119,6 +139,7 @@ struct Job<'a> {
     etag: &'a str,
     /// Whether the owner's terms and the node's limits can refuse it.
     is_limited: bool,
+    may_withdraw_most: bool,
     deadline: Instant,
 }
 
@@ -189,6 +210,9 @@ impl Job<'_> {
         let plan = Box::pin(selection::plan(&before, self.change, room)).await;
         if admits && self.is_limited {
             self.admit(&before, &plan, room)?;
+        }
+        if admits && !self.may_withdraw_most && self.change.action != SelectionAction::Add {
+            check_withdrawal(&before, &plan.after).await?;
         }
         Ok((before, plan))
     }

@@ -25,8 +25,6 @@ const ARTISTS_MAX: usize = 1_000;
 /// The refused entries that a response lists, and the letters that it shows of each.
 const REFUSED_LISTED: usize = 2_000;
 const SHOWN_LETTERS: usize = 64;
-const MISREAD: &str =
-    "most entries are no known ids, so they may be titles or other numbers. If this id is right, add it instead";
 
 /// A change with what was found out about its entries.
 #[derive(Debug, Default)]
@@ -107,7 +105,6 @@ impl Resolver<'_> {
             false => self.management.register.look_up_tracks(&names, self.deadline).await?,
         };
         let replaces = asked.action() == SelectionAction::Replace;
-        let is_misread = replaces && self.looks_misread(&names, &lookup).await?;
         let padded = if replaces { Box::pin(self.padded_ids(&names)).await? } else { BTreeMap::new() };
         let mut is_unclear = false;
         for (index, entry) in (0..).zip(tracks) {
@@ -117,7 +114,6 @@ impl Resolver<'_> {
                 Some(id) if is_unknown() => {
                     Err((format!("a spreadsheet may have removed the zeros of the id {id:?}"), false))
                 }
-                _ if is_misread && is_unknown() => Err((MISREAD.to_owned(), false)),
                 _ => self.add_entry(&mut resolved, &lookup, entry),
             };
             let Err((reason, is_known)) = added else { continue };
@@ -149,24 +145,6 @@ impl Resolver<'_> {
             Box::pin(self.add_artists(&mut resolved, &asked.artists)).await?;
         }
         Ok(resolved)
-    }
-
-    /// Whether most names of a replacement come from a wrong column: the register lacks them although it has tracks of the
-    /// owner, or they have spaces as titles do.
-    async fn looks_misread(&self, names: &[&str], lookup: &Lookup) -> Result<bool, ApiError> {
-        let mut unknown = 0;
-        let mut spaced = 0;
-        for name in names {
-            checkpoint().await;
-            if lookup.named(name).is_empty() {
-                unknown += 1;
-                spaced += usize::from(name.contains(' '));
-            }
-        }
-        if 2 * unknown <= names.len() || 2 * spaced > names.len() {
-            return Ok(2 * spaced > names.len());
-        }
-        Ok(!Box::pin(self.management.register.tracks_of(self.owner, 1, self.deadline)).await?.is_empty())
     }
 
     /// The selected ids with leading zeros that these names lack, each under its form without the zeros.

@@ -110,11 +110,7 @@ fn check_own_trust(trusted: &[Authority], progress: &Progress) -> Result<(), Fai
 async fn confirm_switch(output: Output) -> anyhow::Result<()> {
     const EFFECT: &str = "After the switch, a client that trusts only the old authority cannot connect, and existing \
                           join tokens no longer work.";
-    match output.confirm(format!("{EFFECT}\nDo all clients have both certificates?")).await? {
-        Some(true) => Ok(()),
-        Some(false) => Err(Failure::new(REFUSED, "nothing was changed").into()),
-        None => Err(Failure::new(REFUSED, format!("nothing was changed. {EFFECT} To accept that, add --yes")).into()),
-    }
+    output.approve(EFFECT, "Do all clients have both certificates?").await
 }
 
 fn nodes(ids: &[u64]) -> String {

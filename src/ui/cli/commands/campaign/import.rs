@@ -32,7 +32,7 @@ pub(super) struct Args {
     /// Show what would happen without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask on a terminal before moving the start of a running campaign into the future.
+    /// Do not ask before moving the start of a running campaign into the future.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

@@ -45,7 +45,7 @@ pub(super) struct Args {
 pub(super) struct End {
     #[command(flatten)]
     pub(super) change: Args,
-    /// Do not ask before ending several campaigns. The command asks only on a terminal.
+    /// Do not ask before ending several campaigns.
     #[arg(long, short)]
     pub(super) yes: bool,
 }
@@ -127,10 +127,9 @@ pub(super) async fn run(
     if verb == Verb::End && names.len() > 1 && !yes && !dry_run {
         let (shown, more) = names.split_at(names.len().min(NAMES_SHOWN));
         let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-        let question = format!("End {} campaigns ({}{more})? They cannot be resumed.", names.len(), shown.join(", "));
-        if output.confirm(question).await? == Some(false) {
-            return Err(Failure::new(REFUSED, "no campaign was ended").into());
-        }
+        let danger =
+            format!("This ends {} campaigns ({}{more}), which cannot be resumed.", names.len(), shown.join(", "));
+        output.approve(&danger, "End them?").await?;
     }
     let change = move |name: String| {
         // Each campaign remembers its own requests: one id serves all.

@@ -139,7 +139,7 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
     if !file_names.is_empty() {
         older::omit_defaults(older::level(&client).await?, spec, fields);
     }
-    if output.can_ask() && !yes && !targets.dry_run {
+    if !yes && !targets.dry_run {
         postponed::confirm(postponed::warning(&change.postponed(&client, &names, output).await?), output).await?;
     }
     if is_one && !targets.dry_run {

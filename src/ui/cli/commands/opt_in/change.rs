@@ -48,7 +48,7 @@ pub(super) struct Args {
     /// Refuse the change unless the selection still has this etag, which a dry run shows. Default: no check.
     #[arg(long, default_value = "", hide_default_value = true)]
     etag: String,
-    /// Do not ask on a terminal before making the change.
+    /// Do not ask before making the change. Without a terminal, withdrawing most of the tracks needs this option.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -99,6 +99,9 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
     if args.file.is_none() && named.is_empty() && args.artists.is_empty() && !args.all_tracks && !sets_targets {
         return Err(Failure::usage("name the tracks with a file, --track, --artist or --all").into());
     }
+    // A takedown that names each track must not wait for a confirmation.
+    let is_takedown =
+        action == SelectionAction::Remove && args.file.is_none() && args.artists.is_empty() && !args.all_tracks;
     let file = args.file;
     let reading = args.reading;
     let read = move || file.map(|path| Listed::read(&path, &reading)).transpose();
@@ -118,6 +121,7 @@ pub(super) async fn run(action: SelectionAction, args: Promotion, output: Output
         dry_run: args.dry_run,
         etag: args.etag,
         track_count: None,
+        may_withdraw_most: args.yes || is_takedown,
     };
     let tracks = Arc::from(std::mem::take(&mut listed.tracks));
     let send = async |change| send(&client, change, Arc::clone(&tracks), &listed, output).await;
