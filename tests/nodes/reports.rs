@@ -9,8 +9,9 @@ use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeStatus, ReportDi
 use andante_client::{Client, ClientConfig};
 use andante_cluster::env::Clock;
 use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, score_request, spec},
-    trio::{NODES, Trio, request, streamed},
+    served::{Served, Setup, TIMEOUT, spec},
+    slates,
+    trio::{NODES, Trio, slate_request, streamed},
 };
 use andante_virtual_time::{VirtualClock, caller_env, wait_a_moment};
 use tokio::time::Instant;
@@ -93,7 +94,7 @@ async fn reports_keep_money_with_the_owner_who_spent_it_and_plays_out_of_it() {
     assert_eq!(rows(&served, &[], "2020").await, []);
     let ledger = client.get_campaign("b").await.expect("is there").ledger.expect("a ledger");
     assert_eq!((ledger.billed, ledger.settled_micros, ledger.open_micros), (1, 0, 0));
-    for (period, is_final) in [("today", false), ("2020-02", true)] {
+    for (period, is_final) in [("today", false), ("2020-02-03", true), ("2020-02", false)] {
         let report = client.get_report(v1::GetReportRequest { period: period.into(), ..Default::default() }).await;
         assert_eq!(report.expect("reports").summary.expect("a summary").is_final, is_final, "{period}");
     }
@@ -117,10 +118,7 @@ async fn a_campaign_stops_at_its_daily_cap_and_continues_after_its_own_midnight(
     assert!(cap.finding.contains("pays for 0 plays") && cap.finding.contains("allows only 5 of the"), "{cap:?}");
     assert!(cap.advice.starts_with("Raise the daily cap to at least "), "{cap:?}");
     for _ in 0..50 {
-        assert_eq!(
-            served.score().score(score_request("track-a", 1)).await.expect("scores").into_inner().placements,
-            []
-        );
+        assert_eq!(slates::placements(&served.node, &slates::request(&["track-a"])).await, []);
     }
     clock.ahead_ms.store(HOUR_MS, Ordering::Relaxed);
     bill(&served, "track-a").await;
@@ -141,7 +139,7 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
             .await
             .expect("creates")
     };
-    let for_offers = v1::ScoreRequest { offers: true, explain: true, ..request("a", 0) };
+    let for_offers = v1::ScoreRequest { explain: true, ..slate_request("a").into_score_request() };
     // Scores on a node until the reply passes a test.
     let until = async |node: usize, test: fn(&v1::ScoreResponse) -> bool| {
         let deadline = Instant::now() + TIMEOUT;
@@ -181,4 +179,35 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
     for node in 0..NODES {
         until(node, |reply| !reply.offers.is_empty()).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn totals_over_all_time_say_when_old_histories_may_have_expired() {
+    let clock = Arc::new(Moved::default());
+    let served = Served::start_as(Setup { clock: clock.clone(), ..Setup::default() }).await;
+    let client = client(&served);
+    let settings = Some(v1::ClusterSettings { currency: "EUR".into(), ..Default::default() });
+    let update_mask = Some(prost_types::FieldMask { paths: vec!["currency".into()] });
+    let request = v1::UpdateClusterSettingsRequest { settings, update_mask, ..Default::default() };
+    client.update_cluster_settings(request).await.expect("sets");
+    let charge =
+        v1::BookAdjustmentRequest { id: "a".into(), owner: "label".into(), amount_micros: 4, reason: "r".into() };
+    client.book_adjustment(charge).await.expect("books");
+    let summary = async |owner: &str, period: &str| {
+        let request = v1::GetReportRequest { owner: owner.into(), period: period.into(), ..Default::default() };
+        client.get_report(request).await.expect("reports").summary.expect("a summary")
+    };
+
+    clock.ahead_ms.store(60 * 24 * HOUR_MS, Ordering::Relaxed);
+    assert!(summary("", "2027-03").await.is_final, "reading a final statement closes its month");
+    assert!(!summary("", "").await.may_be_incomplete);
+
+    clock.ahead_ms.store(600 * 24 * HOUR_MS, Ordering::Relaxed);
+    for (owner, period, is_flagged) in
+        [("", "", true), ("label", "", true), ("newer", "", false), ("", "2027-03", false)]
+    {
+        assert_eq!(summary(owner, period).await.may_be_incomplete, is_flagged, "{owner} {period}");
+    }
+    drop(client);
+    served.stop().await;
 }

@@ -65,6 +65,21 @@ impl Book {
         })
     }
 
+    /// The first day of the earliest month for which one of these owners has a statement. An empty list means all owners.
+    pub fn first_statement_day(&self, owners: &[String]) -> Option<u32> {
+        let mut from_day = 0;
+        loop {
+            let (Key::Statement(day, ..), _) = self.archive.range(Key::Statement(from_day, 0, 0)..).next()? else {
+                return None;
+            };
+            let has_lines = |owner: &String| self.archive.get(Key::Statement(day, campaign_key(owner), 0)).is_some();
+            if owners.is_empty() || owners.iter().any(has_lines) {
+                return Some(day);
+            }
+            from_day = day.checked_add(1)?;
+        }
+    }
+
     pub(super) fn change_account(&mut self, change: &AccountChange) -> Reply {
         let key = campaign_key(&change.owner);
         let old = self.account_at(key).unwrap_or_else(|| Account { owner: change.owner.clone(), ..Account::default() });

@@ -54,6 +54,8 @@ pub enum ReportError {
 pub struct Lifts {
     pub(crate) all: Lift,
     pub(crate) paid: Lift,
+    /// The number of campaigns that are in neither sum, because their counts may be biased.
+    pub(crate) biased: f64,
 }
 
 impl Lifts {
@@ -65,16 +67,17 @@ impl Lifts {
     }
 
     fn to_numbers(&self) -> Vec<f64> {
-        [self.all.to_numbers(), self.paid.to_numbers()].concat()
+        [self.all.to_numbers(), self.paid.to_numbers(), vec![self.biased]].concat()
     }
 
-    /// A node below feature level 6 sends and reads only the first half of the numbers.
+    /// A node below feature level 6 sends and reads only the first sum, and one below level 9 lacks the last number.
     fn add_numbers(&mut self, numbers: &[f64]) {
         match numbers.split_at(numbers.len().min(Lift::default().to_numbers().len())) {
             (all, []) => self.add(Lift::from_numbers(all)),
             (all, paid) => {
                 self.all += Lift::from_numbers(all);
                 self.paid += Lift::from_numbers(paid);
+                self.biased += paid.get(all.len()).unwrap_or(&0.0);
             }
         }
     }
@@ -85,6 +88,7 @@ pub struct Reports {
     pub(super) topology: Arc<Topology>,
     pub(super) shards: ShardClient,
     pub(super) register: Arc<Register>,
+    pub(super) cluster_settings: andante_base::settings::SettingsInForce,
 }
 
 impl Reports {
@@ -194,11 +198,13 @@ impl Reports {
         let mut report = Report::default();
         let mut until = until.map(|name| name.to_string());
         let mut lift = Lifts::default();
+        let has_listener_cap = self.cluster_settings.load().settings.listener_cap > 0;
         let first_window_end_ms = shard.book().first_late_window_end_ms();
         if query.after.is_empty() && !query.lift {
             let journal =
                 if query.owners.is_empty() { shard.book().journal() } else { shard.book().journal_of(&query.owners) };
             report.add_journal(query, journal);
+            report.add_first_statement(query, shard.book().first_statement_day(&query.owners));
         }
         for (position, stored) in histories.iter().enumerate() {
             checkpoint().await;
@@ -215,7 +221,11 @@ impl Reports {
                 (history, state) = current.as_ref().unwrap_or(stored).read();
             }
             if query.lift {
-                lift.add(if is_owned_by(&history, &query.owners) { history.lift() } else { Lift::default() });
+                match is_owned_by(&history, &query.owners) {
+                    true if history.may_bias_lift(has_listener_cap) => lift.biased += 1.0,
+                    true => lift.add(history.lift()),
+                    false => {}
+                }
                 continue;
             }
             if !has_label(&history, query) {

@@ -289,10 +289,16 @@ pub fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> Vec<Str
             if summary.currency.is_empty() { "the missing currency" } else { "an outage or an unconfirmed clock" }
         ));
     }
-    if summary.may_be_incomplete {
+    if summary.may_be_incomplete && summary.first_day.is_empty() {
+        remarks.push(
+            "These totals may be too low. Campaigns that were deleted over 400 days ago may have expired, or a restore \
+             or a recovery has lost billings. The statements of closed months are kept for ever."
+                .to_owned(),
+        );
+    } else if summary.may_be_incomplete {
         remarks.push(
             "A restore or a recovery may have lost some billings or credits of this period, or they are over 400 days \
-             old and may have expired. An operator can book what was lost with `andante adjust`."
+             old and may have expired."
                 .to_owned(),
         );
     }

@@ -177,6 +177,14 @@ impl Report {
         }
     }
 
+    /// Notes that totals over all time reach back to a month whose histories may have expired. Statements never expire, so
+    /// the first one shows how old the owners' money is.
+    pub fn add_first_statement(&mut self, query: &ReadReport, day: Option<u32>) {
+        if query.days.is_none() && query.campaign.is_empty() && detail(query) != ReportDimension::Hour {
+            self.may_be_incomplete |= day.is_some_and(|day| statement::may_have_expired(day, query.now_ms));
+        }
+    }
+
     /// Adds a result of [`Report::into_part`], and returns the number of rows.
     pub async fn merge(&mut self, part: ReportPart) -> Result<usize, String> {
         self.former_open_micros = self.former_open_micros.saturating_add(part.former_open_micros);
