@@ -1,6 +1,6 @@
 //! `andante feed read`, `run`, `decisions`, `status`, `limit` and `delete`, as people use them.
 
-use std::{fs, io::pipe};
+use std::{fs, io::pipe, os::unix::fs::PermissionsExt as _};
 
 use andante_testkit::cluster::until;
 use serde_json::{Value, json};
@@ -39,6 +39,12 @@ fn a_reader_gets_each_row_until_it_has_been_written_to_the_output() {
     let (_, closed) = pipe().expect("a pipe");
     let unread = plays.command("feed read audit --follow").stdout(closed).output().expect("runs");
     assert!(unread.status.success() && unread.stderr.is_empty(), "{unread:?}");
+    // This consumer fails after the write to its pipe has succeeded.
+    let (mut consumer, written) = pipe().expect("a pipe");
+    let mut reader = plays.command("feed read audit").stdout(written).spawn().expect("starts");
+    std::io::Read::read_exact(&mut consumer, &mut [0]).expect("gets a byte");
+    drop(consumer);
+    assert!(reader.wait().expect("ends").success());
     assert_eq!(plays.lines("feed status --json")[0]["readers"][0]["lag_rows"], json!(peeked.len()));
     plays.fails(4, "feed delete audit", &format!("would lose up to {} rows", peeked.len()));
 
@@ -101,6 +107,13 @@ fn a_target_belongs_to_one_reader_and_a_reader_to_one_target() {
     let events = plays.lines("feed run export --once --json");
     assert_eq!(events.iter().map(|event| &event["event"]).collect::<Vec<_>>(), ["created", "wrote"]);
     assert_eq!(plays.lines("feed run export --once --json"), [(); 0].map(Value::from));
+    let mut unseen = vec![plays.path("export")];
+    while let Some(path) = unseen.pop() {
+        match fs::read_dir(&path) {
+            Ok(entries) => unseen.extend(entries.map(|entry| entry.expect("is listed").path())),
+            Err(_) => assert_eq!(fs::metadata(&path).expect("is there").permissions().mode() & 0o007, 0, "{path:?}"),
+        }
+    }
     plays.fails(4, "feed run export --once --reader other", "belongs to the reader \"parquet\"");
     plays.fails(4, "feed run export --once --all-outcomes", "created without --all-outcomes");
     plays.fails(4, "feed run elsewhere --once", "pass --adopt");

@@ -81,6 +81,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("src/data/backup/", "threads", "a client"),
     ("src/base/telemetry/writer.rs", "threads", "the process's log writer, which the simulation never starts"),
     ("src/ui/cli/", "threads", "the command line is not a node"),
+    ("src/ui/cli/commands/feed/read.rs", "sockets", "the pipe of a client's standard output"),
     ("src/ui/cli/commands/ingest/metrics.rs", "sockets", "the metrics of a client"),
     ("src/ui/console/", "threads", "it has threads of its own, and the simulation does not run it"),
     ("src/ui/shared/", "threads", "a client"),

@@ -1,6 +1,6 @@
-//! `andante feed read`: prints rows, and acknowledges those that have been written.
+//! `andante feed read`: prints rows, and acknowledges those that are on disk or that the consumer has read.
 
-use std::{convert::Infallible, mem::take, ops::Range, time::Duration};
+use std::{convert::Infallible, mem::take, ops::Range, os::unix::fs::FileTypeExt as _, time::Duration};
 
 use andante_api::v1::{CreateFeedReaderRequest, FeedCursor, FeedRowKind, ReadFeedRequest};
 use andante_client::{CallError, Client, FeedStream};
@@ -10,14 +10,23 @@ use andante_ui_shared::{
     look::printable,
     output::Output,
 };
+use rustix::io::ioctl_fionread;
 use serde::Serialize;
-use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+use tokio::{
+    io::Interest,
+    net::unix::pipe,
+    sync::watch,
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{until_forced_to_end, values};
 
 /// An acknowledgement costs a log entry in every shard with new rows, so the command does not send one per message.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
+/// No event tells the writer of a pipe that the pipe is empty, so the command looks this often.
+const PIPE_CHECK_EVERY: Duration = Duration::from_millis(1);
 /// How long the command waits for a running write after a signal, so that its last line is complete.
 pub(super) const WRITE_GRACE: Duration = Duration::from_secs(5);
 
@@ -60,6 +69,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let client = common.client()?;
     let output = Output::new(common.json);
+    output.make_private();
     if !peek {
         let mut request = CreateFeedReaderRequest { name: reader.clone(), all_outcomes, ..Default::default() };
         // The setting cannot be undone, so it is made only once the reader is known not to be an exporter's.
@@ -144,7 +154,7 @@ async fn print(
         for row in rows.iter().filter(|row| row.kind() == FeedRowKind::Gap) {
             output.note(gap(row.shard, &(row.position..row.until_position)));
         }
-        if !print_lines(&rows).await? {
+        if !print_lines(&rows).await? || !rows.is_empty() && !until_taken().await? {
             return Ok(false);
         }
         written.send_replace(stream.cursors());
@@ -159,6 +169,27 @@ pub(super) async fn print_lines(values: &[impl Serialize]) -> anyhow::Result<boo
     }
     let lines = values.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?.join("\n");
     spawn_blocking(move || Output::line(&printable(&lines))).await?
+}
+
+/// Waits until the printed lines have left the kernel's buffers. Returns `false` if a consumer has ended without reading
+/// them. A write to a pipe succeeds even if its reader is about to fail.
+async fn until_taken() -> anyhow::Result<bool> {
+    let output = Output::file()?;
+    let kind = output.metadata()?.file_type();
+    if kind.is_file() {
+        spawn_blocking(move || output.sync_data()).await??;
+    } else if kind.is_fifo() {
+        // The checked constructor would make standard output non-blocking.
+        let pipe = pipe::Sender::from_file_unchecked(output)?;
+        let mut is_closed = false;
+        while ioctl_fionread(&pipe)? > 0 {
+            if is_closed {
+                return Ok(false);
+            }
+            is_closed = timeout(PIPE_CHECK_EVERY, pipe.ready(Interest::ERROR)).await.is_ok();
+        }
+    }
+    Ok(true)
 }
 
 /// Acknowledges what has been written, until the cluster refuses that.
