@@ -16,6 +16,7 @@ use std::{
 use crate::pages;
 use serde_json::Value;
 
+use crate::common::slate;
 use crate::pages::PAGES;
 use andante_testkit::{
     cluster::{Cluster, Member, PATIENCE, Setup, until},
@@ -236,7 +237,7 @@ fn until_status(cluster: &Cluster, what: &str, is_so: impl Fn(&Value) -> bool) -
 fn the_examples_come_true() {
     let states: BTreeSet<&str> = examples().iter().map(|example| example.state).collect();
     let of_one = ["damaged-log", "disk-nearly-full", "forming", "new-cluster", "three-nodes"];
-    let of_a_campaign = ["one-node", "placed", "billed"];
+    let of_a_campaign = ["no-campaigns", "one-node", "placed", "billed"];
     let of_some = ["", "node-3-is-down", "no-majority", "four-nodes", "node-4-hangs", "node-3-is-gone"];
     let known: BTreeSet<&str> = of_one.into_iter().chain(of_a_campaign).chain(of_some).collect();
     assert_eq!(states, known, "each state needs a test that sets it up");
@@ -309,14 +310,10 @@ fn the_examples_of_a_first_campaign_come_true() {
         Cluster::start(Setup::new(ANDANTE, 1, 16).with_args(&["--set", "settings.score_deadline_ms=60000"]));
     let dir = cluster.dir().to_owned();
     let mut place = Place::at(&dir, &cluster.members[0]);
+    place.run("no-campaigns", || ());
     place.run("one-node", || ());
     let json = |args: &[&str]| serde_json::from_slice::<Value>(&cluster.command(0, args).stdout).expect("JSON");
-    let token = || {
-        let score =
-            json(&["score", "--listener", "anna", "--market", "SE", "--candidate", "nl-01:0.9", "--offers", "--json"]);
-        let claim = json(&["claim", score["offers"][0]["quote"].as_str()?, "--json"]);
-        Some(claim["results"][0]["placement"]["token"].as_str()?.to_owned())
-    };
+    let token = || slate::token(&json(&format!("{} --json", slate::command("nl-01")).split(' ').collect::<Vec<_>>()));
     place.environment.push(("TOKEN", token().expect("a placement")));
     place.run("placed", || ());
     cluster.command(0, &["outcome", "--kind", "stream", "--stream-ms", "60000", "--", &until("a placement", token)]);
