@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use serde::Serialize;
 
 pub use self::setting::{BySurface, ClusterSetting, Currency, Kind, Value};
-use self::setting::{Field, Restored, cluster_settings};
+use self::setting::{Field, cluster_settings};
 use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
 use crate::{
     documented::meaning,
@@ -53,84 +53,83 @@ cluster_settings! {
     /// money reserved longer.
     skew_margin_ms: u64 = 5_000,
         number: 1, kind: Kind::Time(SKEW_MARGIN_MIN_MS, SKEW_MARGIN_MAX_MS), level: CLUSTER_SETTINGS,
-        restored: Backup, configured: skew_margin_ms;
+        configured: skew_margin_ms;
 
     /// How long a shard's new leader waits before it closes allowances. Keep it longer than the time for which
     /// clients retry an outcome.
     close_grace_ms: u64 = 30_000,
-        number: 2, kind: Kind::Time(0, CLOSE_GRACE_MAX_MS), level: CLUSTER_SETTINGS,
-        restored: Backup, configured: close_grace_ms;
+        number: 2, kind: Kind::Time(0, CLOSE_GRACE_MAX_MS), level: CLUSTER_SETTINGS, configured: close_grace_ms;
 
     /// How long after an allowance closes a repeated outcome still gets its original answer.
     retry_window_ms: u64 = 600_000,
         number: 3, kind: Kind::Time(RETRY_WINDOW_MIN_MS, RETRY_WINDOW_MAX_MS), level: CLUSTER_SETTINGS,
-        restored: Backup, configured: retry_window_ms;
+        configured: retry_window_ms;
 
     /// How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never.
     heal_after_ms: u64 = 300_000,
         number: 4, kind: Kind::TimeOrNever(HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS), level: CLUSTER_SETTINGS,
-        restored: Own, configured: heal_after_ms;
+        configured: heal_after_ms;
 
     /// How long an imbalance must last until the cluster rebalances itself, such as 10m. 0 means never.
     balance_after_ms: u64 = 0,
-        number: 13, kind: Kind::TimeOrNever(BALANCE_AFTER_MIN_MS, DAY_MS), level: BALANCING, restored: Own;
+        number: 13, kind: Kind::TimeOrNever(BALANCE_AFTER_MIN_MS, DAY_MS), level: BALANCING;
 
     /// The zones in which a rebalance puts the shards' leaders, such as east-1,east-2. With none, all nodes lead.
     leader_zones: Vec<String> = Vec::new(),
-        number: 14, kind: Kind::Zones, level: BALANCING, restored: Own;
+        number: 14, kind: Kind::Zones, level: BALANCING;
 
     /// The largest share of a slate that may be promoted. With 0.2, a slate of 10 tracks gets at most 2 placements.
     /// If a request does not give the size of its slate, the share applies to its candidates.
     promoted_share: f64 = 1.0,
-        number: 5, kind: Kind::Share, level: GUARDRAILS, restored: Lower, configured: promoted_share;
+        number: 5, kind: Kind::Share, level: GUARDRAILS, configured: promoted_share;
 
     /// A track is held back if its share of skips exceeds the usual share by more than this. With 0.3, and a usual
     /// share of 0.25, that is from 0.55 on. At 1 no track is held back.
     skip_margin: f64 = 0.3,
-        number: 6, kind: Kind::Share, level: GUARDRAILS, restored: Lower, configured: skip_margin;
+        number: 6, kind: Kind::Share, level: GUARDRAILS, configured: skip_margin;
 
     /// The largest share of their slates' relevance that promotion may cost the listeners of each surface, such as
     /// 0.01. 0 means no limit.
     listener_cost_limit: f64 = 0.0,
-        number: 9, kind: Kind::ShareOrNone, level: ALLOCATION, restored: LowerIfSet;
+        number: 9, kind: Kind::ShareOrNone, level: ALLOCATION;
 
     /// Limits that replace `listener_cost_limit` on single surfaces, such as radio:0.02,mix:0.005.
     surface_cost_limits: BySurface = BySurface::new(),
-        number: 10, kind: Kind::BySurface, level: ALLOCATION, restored: BackupIfSet;
+        number: 10, kind: Kind::BySurface, level: ALLOCATION;
 
     /// The largest share of the slates' unprotected tracks that promotion may displace, on each surface that has a
     /// limit on listener cost.
     displaced_share_limit: f64 = DISPLACED_SHARE_DEFAULT,
-        number: 15, kind: Kind::Share, level: DISPLACED_SHARE, restored: BackupIfSet;
+        number: 15, kind: Kind::Share, level: DISPLACED_SHARE;
 
     /// The most promoted tracks that one listener gets from all campaigns, in the period for which the ranker counts
     /// them. 0 means no limit.
     listener_cap: u64 = 0,
-        number: 11, kind: Kind::CountOrNone(LISTENER_CAP_MAX), level: ALLOCATION, restored: LowerIfSet;
+        number: 11, kind: Kind::CountOrNone(LISTENER_CAP_MAX), level: ALLOCATION;
 
     /// Whether promotion leaves the tracks of other running campaigns in their slates. Without this, campaigns pay to
     /// displace each other.
     protect_rivals: bool = true,
-        number: 12, kind: Kind::Switch, level: ALLOCATION, restored: BackupIfSet;
+        number: 12, kind: Kind::Switch, level: ALLOCATION;
 
     /// The late window of new campaigns that do not set their own. With 0, a token stops billing after its hold time.
     late_window_ms: u64 = 0,
-        number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS, restored: Higher;
+        number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS;
 
     /// The currency of all amounts, such as EUR. Reports show it. Once money is billed, a change needs
     /// --correct-currency.
     currency: Currency = Currency::UNNAMED,
-        number: 7, kind: Kind::Currency, level: GUARDRAILS, restored: BackupIfSet;
+        number: 7, kind: Kind::Currency, level: GUARDRAILS;
 
     /// The frequency cap of new campaigns that do not set their own, and the highest one that a label may choose unless
     /// its terms say otherwise. 0 means none.
     frequency_cap: u64 = 0,
-        number: 17, kind: Kind::CountOrNone(FREQUENCY_CAP_MAX as u64), level: SAFE_DEFAULTS, restored: BackupIfSet;
+        number: 17, kind: Kind::CountOrNone(FREQUENCY_CAP_MAX as u64), level: SAFE_DEFAULTS;
 
     /// Whether an owner with an access token or a sign-on group always has terms, and begins with a credit limit of 0. An
     /// owner with terms of its own then cannot promote a track that the register gives to another owner.
     restrict_labels: bool = false,
-        number: 18, kind: Kind::Switch, level: SAFE_DEFAULTS, restored: BackupIfSet;
+        number: 18, kind: Kind::Switch, level: SAFE_DEFAULTS;
 }
 
 /// What the settings mean if a stored record, a backup or a message lacks them. These values never change. A new cluster
@@ -203,13 +202,11 @@ impl ClusterSettings {
         Self::TABLE.iter().filter_map(|setting| setting.check(setting.get(self)).err()).collect()
     }
 
-    /// The settings that a cluster with these settings has after it has restored a backup.
-    pub fn restored(mut self, backup: &Self) -> Self {
-        for setting in Self::TABLE {
-            let value = setting.after_restore(setting.get(&self), setting.get(backup));
-            setting.set(&mut self, value);
-        }
-        self
+    /// The settings that a cluster with these settings has after it has restored a backup. It keeps only those that
+    /// concern its own machines.
+    pub fn restored(self, backup: &Self) -> Self {
+        let Self { heal_after_ms, balance_after_ms, leader_zones, .. } = self;
+        Self { heal_after_ms, balance_after_ms, leader_zones, ..backup.clone() }
     }
 
     /// Checks each field's limits.
@@ -387,26 +384,13 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_keeps_the_time_before_healing_and_the_stricter_guardrails() {
-        let [eur, sek] = ["EUR", "SEK"].map(|code| Currency::try_from(code.to_owned()).expect("a currency"));
+    fn a_restore_keeps_only_the_settings_for_the_clusters_own_machines() {
+        let machines =
+            ClusterSettings { heal_after_ms: 0, balance_after_ms: 60_000, leader_zones: vec!["a".into()], ..DEFAULT };
         let own =
-            ClusterSettings { heal_after_ms: 0, promoted_share: 0.2, late_window_ms: 5, currency: eur, ..DEFAULT };
-        let backup = ClusterSettings { skew_margin_ms: 8_000, skip_margin: 0.1, ..DEFAULT };
-        assert_eq!(
-            own.clone().restored(&backup),
-            ClusterSettings { skew_margin_ms: 8_000, skip_margin: 0.1, ..own.clone() }
-        );
-        let backup =
-            ClusterSettings { promoted_share: 0.1, skip_margin: 0.9, late_window_ms: 9, currency: sek, ..DEFAULT };
-        assert_eq!(own.restored(&backup), ClusterSettings { heal_after_ms: 0, skip_margin: 0.3, ..backup });
-    }
-
-    #[test]
-    fn a_restore_never_lifts_a_limit_on_listener_cost() {
-        let with = |listener_cost_limit| ClusterSettings { listener_cost_limit, ..DEFAULT };
-        for (own, backup, after) in [(0.0, 0.02, 0.02), (0.01, 0.0, 0.01), (0.01, 0.02, 0.01), (0.02, 0.01, 0.01)] {
-            assert_eq!(with(own).restored(&with(backup)), with(after));
-        }
+            ClusterSettings { listener_cost_limit: 0.01, promoted_share: 0.2, late_window_ms: 5, ..machines.clone() };
+        let backup = ClusterSettings { skip_margin: 0.9, heal_after_ms: 5_000, ..DEFAULT };
+        assert_eq!(own.restored(&backup), ClusterSettings { skip_margin: 0.9, ..machines });
     }
 
     #[test]

@@ -22,7 +22,7 @@ macro_rules! cluster_settings {
     ($(
         $(#[doc = $doc:literal])+
         $field:ident: $type:ty = $default:expr,
-        number: $number:literal, kind: $kind:expr, level: $level:expr, restored: $restored:ident
+        number: $number:literal, kind: $kind:expr, level: $level:expr
         $(, configured: $key:ident)?;
     )+) => {
         /// Settings on which all nodes of a cluster agree. A shard's leader puts them into its commands, so that
@@ -43,7 +43,6 @@ macro_rules! cluster_settings {
                 number: $number,
                 kind: $kind,
                 level: $level,
-                restored: Restored::$restored,
                 get: |settings| settings.$field.read(),
                 set: |settings, value| settings.$field = Field::of(value),
                 in_api: |message| message.$field.read(),
@@ -88,7 +87,6 @@ pub struct ClusterSetting {
     pub kind: Kind,
     /// The feature level from which it can be changed.
     pub level: u32,
-    pub(super) restored: Restored,
     pub(super) get: fn(&ClusterSettings) -> Given,
     pub(super) set: fn(&mut ClusterSettings, Value),
     pub(super) in_api: fn(&v1::ClusterSettings) -> Given,
@@ -126,21 +124,6 @@ pub enum Kind {
 
 /// A share for each of some surfaces, by their names.
 pub type BySurface = BTreeMap<String, f64>;
-
-/// The value that a setting has after a restore. An older backup has only the default of a later setting, so such a
-/// setting must not take the backup's value blindly.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Restored {
-    Backup,
-    /// The backup's value, unless that is the default.
-    BackupIfSet,
-    /// The setting has nothing to do with the campaigns, so the cluster keeps its value.
-    Own,
-    Lower,
-    /// The lower value, where the default means no limit.
-    LowerIfSet,
-    Higher,
-}
 
 impl ClusterSetting {
     /// Its value in these settings.
@@ -209,23 +192,10 @@ impl ClusterSetting {
         };
         Err(SettingsError { field: self.name, reason })
     }
-
-    pub(super) fn after_restore(&self, own: Value, backup: Value) -> Value {
-        let default = self.get(&ClusterSettings::default());
-        let is_taken = match self.restored {
-            Restored::Backup => true,
-            Restored::BackupIfSet => backup != default,
-            Restored::LowerIfSet => backup != default && (own == default || backup < own),
-            Restored::Own => false,
-            Restored::Lower => backup < own,
-            Restored::Higher => backup > own,
-        };
-        if is_taken { backup } else { own }
-    }
 }
 
 /// The value of a setting.
-#[derive(Debug, Clone, PartialEq, PartialOrd, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Value {
     /// A time in milliseconds, or a count.
@@ -261,7 +231,7 @@ impl fmt::Display for Value {
 }
 
 /// The ISO 4217 code of the cluster's currency, if an operator has named it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Currency(Option<[u8; 3]>);
 
