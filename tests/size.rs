@@ -58,7 +58,11 @@ async fn each_keeps_at_most(bytes: usize, when: &str) {
 
 /// The average allocations of a slate. The clock stands still meanwhile, so the node does nothing in the background.
 async fn slate_allocations(node: &Node, mix: &Mix, now_ms: u64) -> u64 {
-    let history = PromotionHistory { campaigns: vec!["size-000001".into(); 30], times_ms: vec![now_ms; 30] };
+    let history = PromotionHistory {
+        campaigns: vec!["size-000001".into(); 30],
+        times_ms: vec![now_ms; 30],
+        keeps_measured: true,
+    };
     let request =
         |number| BuildSlateRequest { history: Some(history.clone()), ..BuildSlateRequest::like(mix.request(number)) };
     let messages: Vec<Bytes> = (0..SLATES).map(|number| request(number).encode_to_vec().into()).collect();
@@ -66,7 +70,7 @@ async fn slate_allocations(node: &Node, mix: &Mix, now_ms: u64) -> u64 {
     for message in messages {
         let call = SlateCall::decode(message).expect("decodes");
         let permit = node.workload().admit_counted(Pool::Scores, 1).expect("has room");
-        let reply = node.router().build_slate(&call, permit, Instant::now() + PATIENCE).await;
+        let reply = node.router().build_slate(&call, Some(permit), Instant::now() + PATIENCE).await;
         assert!(reply.placements().next().is_some(), "nothing was placed");
     }
     (HeapStats::get().total_blocks - before) / SLATES

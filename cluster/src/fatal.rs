@@ -70,7 +70,7 @@ impl Display for Superseded {
         } else {
             ". Start the node with its latest data. If that data is lost, start it with --take-over, --join and a join \
              token, so that it joins as a new node and replaces the old one. If most nodes have only old data, run \
-             `andante cluster recover` and set --lost-at to the time when the cluster stopped serving"
+             `andante cluster recover --paused`"
         })
     }
 }

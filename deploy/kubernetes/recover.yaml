@@ -23,8 +23,7 @@ spec:
         - cluster
         - recover
         - --data-dir=/data
-        # Without the next two lines, the command only prints its summary and exits with 4.
-        # - --lost-at=latest
+        # Without the next line, the command only prints its summary and exits with 4.
         # - --yes
       resources:
         requests: { cpu: "1", memory: 1Gi }

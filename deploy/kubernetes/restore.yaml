@@ -36,7 +36,7 @@ spec:
   containers:
     - name: restore
       image: andante
-      # Add --dry-run, --paused or --hold-back here. See "What happens to the money" in src/docs/operate/backup.md.
+      # The cluster stays paused until you run `andante cluster resume`.
       args: [backup, restore, /staging/backup]
       env:
         - { name: ANDANTE_ADDR, value: "andante.andante.svc:7400" }

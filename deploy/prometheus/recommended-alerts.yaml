@@ -29,7 +29,10 @@ groups:
           runbook: src/docs/operate/alerts.md#andanteunreachable
 
       - alert: AndantePromotionStops
-        expr: max by (job, kind) (andante_status_findings{kind=~"funnel_stopped|calls_fail|reports_stopped|supervisor_restarts"}) > 0
+        expr: >-
+          max by (job, kind) (
+            andante_status_findings{kind=~"cluster_paused|funnel_stopped|calls_fail|reports_stopped|supervisor_restarts"}
+          ) > 0
         for: 5m
         labels: { severity: critical }
         annotations:

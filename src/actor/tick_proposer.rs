@@ -248,6 +248,7 @@ impl TickProposer {
             follows_late_reports: level >= feature::LATE_REPORTS,
             allows_many_holders: level >= feature::MANY_HOLDERS,
             ends_late_reserves: level >= feature::NO_LATE_RESERVE,
+            caps_claims: level >= feature::CAPPED_CLAIMS,
             ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
             life_max_ms: if level >= feature::LIMITED_LIVES { self.settings.allowance_life_max_ms } else { 0 },
         };

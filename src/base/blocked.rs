@@ -1,6 +1,9 @@
 //! Three kinds of block: a track for all campaigns, a track for one owner's campaigns, and a suspended owner. The
 //! directory holds them, and every node keeps their hashes for the score path.
 //!
+//! The *pause* stops all owners at once. A cluster starts with it if it may lack writes, after a restore or a recovery. It
+//! changes no campaign, so lifting it resumes none that somebody had paused.
+//!
 //! Each setting `blocked_tracks/N` is an encoded `ListBlockedTracksResponse`. The three kinds of blocks have separate
 //! settings, so that owners cannot use up the operator's room.
 
@@ -32,6 +35,10 @@ const SUSPENSIONS_PART: u64 = PARTS + OWNER_PARTS;
 /// The number of further settings for later suspensions. They hold about 18,000 with short reasons.
 const LATER_SUSPENSIONS_PARTS: u64 = 20;
 const LAST_PART: u64 = SUSPENSIONS_PART + LATER_SUSPENSIONS_PARTS;
+/// The setting that has the value [`PAUSED`] during the pause. Afterwards it is empty, so that its revision only grows.
+pub const PAUSE_SETTING: &str = "pause";
+/// The value of [`PAUSE_SETTING`] during the pause.
+pub const PAUSED: &[u8] = &[1];
 /// The track id of a block that suspends its owner.
 pub const SUSPENSION: &str = "";
 /// The longest reason, in bytes.
@@ -40,9 +47,11 @@ pub const REASON_BYTES_MAX: usize = 200;
 /// The hashes of the blocked tracks.
 pub type TrackSet = HashSet<u64, KeyState>;
 
-/// The blocks of single owners.
+/// The blocks of single owners, and the pause of all owners.
 #[derive(Debug, Default)]
 pub struct OwnerBlocks {
+    /// Whether the cluster is paused.
+    pub is_paused: bool,
     suspended: HashSet<String>,
     /// The owners that have blocked each track, by its hash.
     by_track: HashMap<u64, Vec<String>, KeyState>,
@@ -51,6 +60,11 @@ pub struct OwnerBlocks {
 impl OwnerBlocks {
     /// Whether the campaigns of this owner may not promote the track with this hash.
     pub fn stops(&self, owner: &str, track: u64) -> bool {
+        self.is_paused || self.excludes(owner, track)
+    }
+
+    /// Like [`OwnerBlocks::stops`], but without the pause.
+    pub fn excludes(&self, owner: &str, track: u64) -> bool {
         let owner = owners::normal(owner);
         self.suspended.contains(&*owner)
             || self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| *one == *owner))
@@ -66,10 +80,10 @@ impl OwnerBlocks {
         self.by_track.get(&track).is_some_and(|all| all.iter().any(|one| *one == *owners::normal(owner)))
     }
 
-    /// Whether some owner is suspended or has blocked this track. If not, scoring need not look up a campaign's owner.
+    /// Whether this track may be stopped for some owner. If not, scoring need not look up a campaign's owner.
     #[inline]
     pub fn concern(&self, track: u64) -> bool {
-        !self.suspended.is_empty() || self.by_track.contains_key(&track)
+        self.is_paused || !self.suspended.is_empty() || self.by_track.contains_key(&track)
     }
 }
 
@@ -96,7 +110,7 @@ pub enum BlockError {
 #[derive(Default)]
 struct Known {
     tracks: ArcSwap<TrackSet>,
-    /// `None` if no owner has a block.
+    /// `None` if no owner has a block and the cluster is not paused.
     of_owners: ArcSwapOption<OwnerBlocks>,
     /// The sum of the revisions of the settings that `tracks` reflects. It grows with every change.
     revisions: Mutex<u64>,
@@ -145,7 +159,22 @@ impl Blocked {
 
     /// Whether a block of this owner or its suspension stops the track with this hash.
     pub fn stops(&self, owner: &str, track: u64) -> bool {
-        self.of_owners().as_ref().is_some_and(|blocks| blocks.stops(owner, track))
+        self.of_owners().as_ref().is_some_and(|blocks| blocks.excludes(owner, track))
+    }
+
+    /// Whether the cluster is paused.
+    pub fn is_paused(&self) -> bool {
+        self.of_owners().as_ref().is_some_and(|blocks| blocks.is_paused)
+    }
+
+    /// Pauses or resumes the cluster, and returns whether it was paused. This node obeys when the call returns.
+    pub async fn set_paused(&self, pauses: bool, deadline: Instant) -> Result<bool, SettingError> {
+        let value = if pauses { PAUSED } else { &[] };
+        let change = |directory: &Directory| Ok::<_, SettingError>((value.to_vec(), is_paused(directory)));
+        let (was_paused, _) = directory_setting::change(&self.host, PAUSE_SETTING, deadline, change).await?;
+        let directory = self.host.directory().borrow().clone();
+        self.known.refresh(&directory);
+        Ok(was_paused)
     }
 
     /// Whether this owner is suspended.
@@ -250,6 +279,11 @@ impl Blocked {
     }
 }
 
+/// Whether a directory has the pause.
+pub fn is_paused(directory: &Directory) -> bool {
+    directory.settings.get(PAUSE_SETTING).is_some_and(|setting| setting.value == PAUSED)
+}
+
 /// All blocks and suspensions in a directory, sorted by track and owner.
 pub fn blocked_tracks_of(directory: &Directory) -> Vec<BlockedTrack> {
     let mut tracks: Vec<BlockedTrack> = (0..=LAST_PART).flat_map(|number| part(directory, number)).collect();
@@ -283,18 +317,18 @@ pub fn describe(block: &BlockedTrack, is_operator: bool) -> String {
 impl Known {
     fn refresh(&self, directory: &Directory) {
         let stored = (0..=LAST_PART).filter_map(|number| directory.settings.get(&setting(number)));
-        let revisions = stored.map(|setting| setting.revision).sum();
+        let revisions = stored.chain(directory.settings.get(PAUSE_SETTING)).map(|setting| setting.revision).sum();
         let mut known = self.revisions.lock();
         if revisions > *known {
             *known = revisions;
             let tracks = (0..PARTS).flat_map(|number| part(directory, number));
             self.tracks.store(Arc::new(tracks.map(|track| track_key(&track.track_id)).collect()));
             let suspended = suspensions_of(directory).map(|block| block.owner).collect();
-            let mut blocks = OwnerBlocks { suspended, ..OwnerBlocks::default() };
+            let mut blocks = OwnerBlocks { is_paused: is_paused(directory), suspended, ..OwnerBlocks::default() };
             for block in owner_blocks_of(directory) {
                 blocks.by_track.entry(track_key(&block.track_id)).or_default().push(block.owner);
             }
-            let is_empty = blocks.suspended.is_empty() && blocks.by_track.is_empty();
+            let is_empty = !blocks.is_paused && blocks.suspended.is_empty() && blocks.by_track.is_empty();
             self.of_owners.store((!is_empty).then(|| Arc::new(blocks)));
         }
     }

@@ -304,6 +304,12 @@ pub const OUT_OF_REACH: u32 = 6;
 /// From this level on every leader answers several requests for tokens in one call.
 pub const SHARED_TAKES: u32 = 7;
 
+/// From this level on every node obeys the pause of a restored or recovered cluster.
+pub const CLUSTER_PAUSE: u32 = 9;
+
+/// From this level on a placement that counts for lift uses up the frequency cap when it is claimed, in both groups.
+pub const CAPPED_CLAIMS: u32 = 9;
+
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =
     "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";

@@ -27,6 +27,7 @@ macro_rules! kinds {
 }
 
 kinds! {
+    ClusterPaused = "cluster_paused",
     FunnelStopped = "funnel_stopped",
     FunnelDoubtful = "funnel_doubtful",
     CallsFail = "calls_fail",
@@ -80,7 +81,8 @@ kinds! {
 }
 
 /// The kinds that need an operator although the cluster itself is healthy.
-pub const WARNINGS: [Kind; 15] = [
+pub const WARNINGS: [Kind; 16] = [
+    Kind::ClusterPaused,
     Kind::FunnelStopped,
     Kind::FunnelDoubtful,
     Kind::CallsFail,

@@ -130,6 +130,15 @@ pub fn revision(directory: &Directory) -> u64 {
     (0..PARTS).filter_map(|number| directory.settings.get(&setting(number))).map(|setting| setting.revision).sum()
 }
 
+/// Removes the default terms, so that those of a new cluster do not outlive the restore of a backup without any.
+pub async fn clear_defaults(host: &Host, deadline: Instant) -> Result<(), RecordError> {
+    let clear = |record: &mut OwnerRecord| {
+        *record = OwnerRecord::default();
+        Ok(())
+    };
+    change(host, DEFAULTS, deadline, clear).await
+}
+
 /// Writes the records of a backup. They are not from the same moment as its campaigns, so their counts expire.
 pub async fn restore(host: &Host, backup: &[Vec<u8>], deadline: Instant) -> Result<(), RecordError> {
     let mut parts: BTreeMap<usize, Vec<OwnerRecord>> = BTreeMap::new();

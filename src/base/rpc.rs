@@ -289,6 +289,7 @@ rpcs! {
         BeginRestore: Some(Role::Operator), WRITES, Backups;
         RestoreCampaigns: Some(Role::Operator), WRITES, Backups;
         FinishRestore: Some(Role::Operator), WRITES, Backups;
+        ResumeCluster: Some(Role::Operator), WRITES, Calls;
         ReportBackups: Some(Role::Operator), WRITES, Calls;
     }
 }

@@ -27,7 +27,7 @@ pub use self::{
     campaign::{Bidder, Bystander, Campaign, Market, Question, market_code},
     counts::{Counts, Request, request_weight},
     evidence::Evidence,
-    model::{Answer, Interval, Limit, Prediction, REQUESTS_MIN, TrackPrediction, predict},
+    model::{Answer, Interval, Limit, Outlook, Prediction, REQUESTS_MIN, TrackPrediction, predict},
     row::ROW_BYTES,
     table::PARTS,
 };

@@ -17,9 +17,12 @@ mod method;
 use std::ops::AddAssign;
 
 pub use self::method::Method;
-use crate::history::{
-    History,
-    buckets::{BUCKETS, Count, MILLION, PLAIN_COUNTS, WEIGHTED_COUNTS},
+use crate::{
+    guardrails::FrequencyLimit,
+    history::{
+        History,
+        buckets::{BUCKETS, Count, MILLION, PLAIN_COUNTS, WEIGHTED_COUNTS},
+    },
 };
 
 /// The 97.5 % quantile of Student's t-distribution with `BUCKETS - 1` degrees of freedom.
@@ -81,6 +84,17 @@ pub struct Needed {
 }
 
 impl History {
+    /// Whether its lift may be too high, because held-out listeners reached a cap sooner than the others.
+    /// `has_listener_cap` says whether the cluster caps the promotions of all campaigns together.
+    pub fn may_bias_lift(&self, has_listener_cap: bool) -> bool {
+        if self.buckets().is_empty() || self.buckets().caps_alike {
+            return false;
+        }
+        let has_cap = self.campaign.spec.as_ref().is_some_and(|spec| FrequencyLimit::from(spec).is_set());
+        let mut changed = self.changes.iter().flat_map(|change| &change.fields);
+        has_listener_cap || has_cap || changed.any(|changed| changed.field == "frequency_cap")
+    }
+
     /// The sums from which its lift follows.
     pub fn lift(&self) -> Lift {
         let mut lift = columns(&self.buckets().plain, PLAIN_COUNTS).map(Lift::by_placements).unwrap_or_default();

@@ -61,7 +61,7 @@ impl Client {
         self.call(Kind::Write, self.deadlines.import, request, send).await.map(|v1::RestoreCampaignsResponse {}| ())
     }
 
-    /// Compares the restored campaigns with the backup, and lets them deliver if they are equal.
+    /// Compares the restored campaigns with the backup, and opens the shards if they are equal.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -69,6 +69,16 @@ impl Client {
     pub async fn finish_restore(&self, request: &v1::FinishRestoreRequest) -> Result<(), CallError> {
         let send = |service, request| async move { backups(service).finish_restore(request).await };
         self.call(Kind::Write, self.deadlines.import, request, send).await.map(|v1::FinishRestoreResponse {}| ())
+    }
+
+    /// Lifts the pause of a restored or recovered cluster.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn resume_cluster(&self) -> Result<v1::ResumeClusterResponse, CallError> {
+        let send = |service, request| async move { backups(service).resume_cluster(request).await };
+        self.call(Kind::Write, self.deadlines.campaigns, &v1::ResumeClusterRequest {}, send).await
     }
 
     /// Tells the cluster how the backups of a schedule are, and learns who makes them. UNIMPLEMENTED: the server is older

@@ -79,6 +79,7 @@ impl History {
         PromotionHistory {
             campaigns: self.promotions.iter().map(|promotion| promotion.campaign.clone()).collect(),
             times_ms: self.promotions.iter().map(|promotion| promotion.time_ms).collect(),
+            keeps_measured: true,
         }
     }
 
@@ -99,7 +100,12 @@ impl History {
     }
 
     /// Removes the placement with this token. Call it when you report the token as not used. Repeating it changes nothing.
+    ///
+    /// A placement that counts for lift stays, as a hold-out does, so that both groups reach the caps alike.
     pub fn record_not_used(&mut self, token: &[u8]) {
+        if is_measured(token) {
+            return;
+        }
         let hash = token_hash(token);
         self.promotions.retain(|promotion| promotion.token_hash != hash);
     }
@@ -124,7 +130,7 @@ impl History {
     /// The text to store.
     #[expect(clippy::missing_panics_doc, reason = "numbers and strings always have JSON")]
     pub fn to_json(&self) -> String {
-        let PromotionHistory { campaigns, times_ms } = self.to_message();
+        let PromotionHistory { campaigns, times_ms, .. } = self.to_message();
         let stored = Stored {
             campaigns,
             times_ms,
@@ -182,6 +188,11 @@ fn check_time(time_ms: u64) -> Result<(), InvalidHistory> {
         return Err(InvalidHistory(format!("{time_ms} is not a time in UTC milliseconds")));
     }
     Ok(())
+}
+
+/// Whether a token counts for lift. `src/campaign/token.rs` has the layout.
+fn is_measured(token: &[u8]) -> bool {
+    token.len() == 64 && token[47] & 4 != 0
 }
 
 /// Four bytes tell one listener's placements apart, and cannot bill as a stored token could.

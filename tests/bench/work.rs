@@ -188,7 +188,7 @@ fn request(row: &Row, number: u64) -> Bytes {
         let entries =
             (0..HISTORY_ENTRIES).map(|at| (format!("work-{:06}", (number + at * 7) % 500), now_ms() - HOUR_MS));
         let (campaigns, times_ms) = entries.unzip();
-        request.history = Some(PromotionHistory { campaigns, times_ms });
+        request.history = Some(PromotionHistory { campaigns, times_ms, keeps_measured: true });
     }
     if row.is_own_slate {
         // The slate has the most relevant tracks, as if the ranker had shuffled them.

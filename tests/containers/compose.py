@@ -91,9 +91,10 @@ def check(runtime: Runtime) -> None:
     for node in nodes[:2]:
         node.kill()
         del compose.volumes[node.spec.name]
-    assert compose.start("node-3", "cluster recover --data-dir /data --lost-at latest --yes").finish() == 0
+    assert compose.start("node-3", "cluster recover --data-dir /data --yes").finish() == 0
     nodes = compose.up()
     assert until_healthy(runtime, nodes) == cluster_id
+    assert ask(nodes[0], "cluster resume")["was_paused"]
     assert_play_is_billed(runtime, nodes[0])
     for node in nodes:
         node.kill()

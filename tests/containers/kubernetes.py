@@ -230,11 +230,16 @@ def check(runtime: Runtime) -> None:
     preview = kubernetes.run_file("recover.yaml", "Pod", survivor)
     assert preview.finish() == 4 and "latest entry" in preview.log.read_text()
     assert kubernetes.run_file("recover.yaml", "Pod", survivor | {"# - --": "- --"}).finish() == 0
+    [recovered] = kubernetes.start_nodes(range(2, 3))
+    create = "access token create admin --role operator --token-file /data/operator.token"
+    kubernetes.secrets["andante"]["operator-token"] = recovered.andante(create)
+    recovered.stop()
     kubernetes.secrets["andante"]["join-token"] = short_lived
     runtime.until("the join token to expire", lambda: time.monotonic() > expired_at)
     nodes = kubernetes.start_nodes()
     assert until_healthy(runtime, nodes) == cluster_id
     assert "got a new join token" in nodes[0].log.read_text()
+    assert ask(nodes[0], "cluster resume")["was_paused"]
     assert_play_is_billed(runtime, nodes[0])
 
     step("Kubernetes: restore the backup into a new cluster")
@@ -244,6 +249,7 @@ def check(runtime: Runtime) -> None:
     nodes = kubernetes.form()
     assert until_healthy(runtime, nodes) != cluster_id
     assert kubernetes.run_file("restore.yaml", "Pod").finish() == 0
+    assert ask(nodes[0], "cluster resume")["was_paused"]
     assert_play_is_billed(runtime, nodes[2])
     for node in nodes:
         node.kill()

@@ -12,6 +12,8 @@ import andante.v1.Placement;
 import andante.v1.ScoreResponse;
 import com.google.protobuf.ByteString;
 import io.grpc.Status;
+import java.nio.ByteBuffer;
+import java.security.MessageDigest;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
@@ -30,7 +32,7 @@ final class Histories {
         isSent();
     }
 
-    private static void keepsWhatTheCapsNeed() {
+    private static void keepsWhatTheCapsNeed() throws Exception {
         History history = HISTORY.forgetting(NOW.plusMillis(1), NOW.plusMillis(1));
         Retries.check(List.of(HISTORY.promotedRecently(), history.promotedRecently()), List.of(2, 0));
         Retries.check(history.skippedTrackIds(), List.of());
@@ -40,6 +42,14 @@ final class Histories {
         history = history.withNotUsed(token("spring")).withNotUsed(token("spring")).with(slate("x"), weekLater);
         Retries.check(campaigns(history), "summer x");
         Retries.check(campaigns(history.with(slate("y"), weekLater.plusMillis(1))), "x y");
+
+        byte[] measured = new byte[64];
+        measured[47] = 4;
+        ByteString counted = ByteString.copyFrom(measured);
+        int hash = ByteBuffer.wrap(MessageDigest.getInstance("SHA-256").digest(measured)).getInt();
+        History kept = new History(List.of(new History.Promotion("x", NOW.toEpochMilli(), hash)), 0, Map.of());
+        Retries.check(campaigns(kept.withNotUsed(counted)), "x");
+        Retries.check(kept.toMessage().getKeepsMeasured(), true);
 
         History full = History.EMPTY;
         for (int laterMs = 1_009; laterMs >= 0; laterMs--) {

@@ -10,6 +10,7 @@ use andante_client::{Client, ClientConfig, HoldOut, RankRequest, Slate};
 use andante_testkit::{
     campaign,
     served::{Served, TIMEOUT, fields, spec, why},
+    slates,
     trio::{Trio, streamed},
 };
 use andante_virtual_time::{caller_env, wait_a_moment};
@@ -36,7 +37,7 @@ fn own(candidates: &[(&str, f64)], slate_length: u32, pinned: &[&str]) -> BuildS
 fn with_history(campaigns: &[&str], times_ms: &[u64]) -> BuildSlateRequest {
     let campaigns = campaigns.iter().map(|name| name.to_string()).collect();
     BuildSlateRequest {
-        history: Some(v1::PromotionHistory { campaigns, times_ms: times_ms.to_vec() }),
+        history: Some(v1::PromotionHistory { campaigns, times_ms: times_ms.to_vec(), keeps_measured: true }),
         ..request("anna")
     }
 }
@@ -51,7 +52,9 @@ fn ids(tracks: &[v1::SlateTrack]) -> Vec<&str> {
 
 async fn with_campaign() -> Served {
     let served = Served::start().await;
-    served.create(v1::CampaignSpec { budget_micros: 1 << 50, ..spec("c") }).await;
+    slates::remove_cost_limit(&served.node).await;
+    // Most requests are for one listener.
+    served.create(v1::CampaignSpec { budget_micros: 1 << 50, frequency_cap: Some(0), ..spec("c") }).await;
     served
 }
 

@@ -18,7 +18,7 @@ use andante_campaign::{proto::Spec, token::campaign_key};
 use andante_client::RankRequest;
 use andante_cluster::env::Clock;
 use andante_testkit::{
-    campaign,
+    campaign, slates,
     trio::{NODES, ServedApi, Trio, not_used, streamed},
 };
 use andante_virtual_time::{VirtualClock, now_ms};
@@ -38,6 +38,7 @@ struct Four {
 impl Four {
     async fn start(mut trio: Trio, campaigns: impl IntoIterator<Item = Spec>) -> Self {
         trio.add_serve_only().await;
+        slates::remove_cost_limit(trio.node(0)).await;
         for spec in campaigns {
             trio.node(0).campaigns().create(&spec.name.clone(), spec, trio.deadline()).await.expect("creates");
         }
@@ -100,7 +101,7 @@ fn request(
 /// A history with promotions of the campaign `a` that are this old.
 fn heard(ages_ms: &[u64]) -> Option<PromotionHistory> {
     let (campaigns, times_ms) = ages_ms.iter().map(|age_ms| ("a".to_owned(), now_ms() - age_ms)).unzip();
-    Some(PromotionHistory { campaigns, times_ms })
+    Some(PromotionHistory { campaigns, times_ms, keeps_measured: true })
 }
 
 fn campaigns(slate: &BuildSlateResponse) -> String {
@@ -281,4 +282,46 @@ async fn at_the_limit_of_their_memory_the_nodes_promote_less_and_name_the_histor
         sleep(Duration::from_millis(3)).await;
     }
     assert_eq!(four.token(leader, "bo").await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_groups_of_a_lift_use_up_the_cap_alike_and_a_hold_out_lasts_through_the_late_window() {
+    const LATE_WINDOW_MS: u64 = 86_400_000;
+    let trio = Trio::start(1).await;
+    let spec = Spec { late_window_ms: LATE_WINDOW_MS, ..capped("a", 2) };
+    let hold_ms = spec.hold_ms;
+    let four = Four::start(trio, [spec]).await;
+    let measured = |listener: &str, hold_out: bool, history| BuildSlateRequest {
+        hold_out_share: 0.5,
+        hold_out: Some(hold_out),
+        ..request(listener, &ONE_TRACK, 1, history)
+    };
+    for hold_out in [false, true] {
+        let mut given = 0;
+        for node in (0..=BLIND).rev() {
+            let asked_ms = now_ms();
+            let slate = four.build(node, measured(&format!("listener-{hold_out}"), hold_out, None)).await;
+            for placement in slate.placements() {
+                let kind = v1::OutcomeKind::NotUsed.into();
+                let unused = v1::OutcomeEvent { token: placement.token.clone(), kind, ..Default::default() };
+                let status = four.report(v1::ReportRequest { events: vec![unused], ..Default::default() }).await;
+                assert_eq!(status, OutcomeStatus::Released);
+            }
+            for held_out in &slate.held_out {
+                assert!((asked_ms..=now_ms()).contains(&(held_out.expires_ms - hold_ms - LATE_WINDOW_MS)));
+            }
+            given += slate.placements().count() + slate.held_out.len();
+            sleep(Duration::from_secs(3)).await;
+        }
+        assert_eq!(given, 2, "held out: {hold_out}");
+    }
+
+    for (keeps_measured, counts) in [(true, (1, 0)), (false, (0, 1))] {
+        let history = PromotionHistory { keeps_measured, ..Default::default() };
+        assert_eq!(campaigns(&four.build(BLIND, measured("with-history", false, Some(history))).await), "a");
+        sleep(Duration::from_secs(3)).await;
+        let mut reports = v1::campaign_service_client::CampaignServiceClient::new(four.apis[0].channel.clone());
+        let lift = reports.get_lift(v1::GetLiftRequest::default()).await.expect("answers").into_inner();
+        assert_eq!((lift.campaigns, lift.campaigns_biased), counts);
+    }
 }

@@ -109,6 +109,35 @@ fn open_and_use(level: u32) {
     assert_eq!(margin(&cluster), 7_000, "level {level}");
 }
 
+#[test]
+fn an_older_cluster_keeps_its_rules_until_the_operator_applies_the_defaults() {
+    for level in 1..=RELEASED_LEVEL {
+        let cluster = Cluster::start(setup(level));
+        let run = |line: &str| cluster.json(0, &line.split(' ').collect::<Vec<_>>());
+        let create = |name: &str| {
+            let line = format!("campaign create {name} --owner o --track t --end +1d --budget 5.00 --price 0.01");
+            run(&line)["campaign"]["spec"].take()
+        };
+        let stored = run("cluster settings");
+        let is_told = || run("cluster status").to_string().contains("older_defaults");
+        until("the finding", || is_told().then_some(()));
+        check(&cluster, "cluster settings", &json!({"frequency_cap": 0, "restrict_labels": false}));
+        assert_eq!(run("cluster setup")["applied"], false, "level {level}");
+        let rules = json!({"frequency_cap": 0, "late_window_ms": stored["late_window_ms"]});
+        contains(&create("before"), &rules, &format!("level {level}"));
+        let campaigns = run("campaign list");
+
+        assert_eq!(run("cluster setup --yes")["applied"], true, "level {level}");
+        let old_specs = |list: &Value| -> Vec<Value> {
+            list["campaigns"].as_array().expect("a list").iter().map(|campaign| campaign["spec"].clone()).collect()
+        };
+        assert_eq!(old_specs(&run("campaign list")), old_specs(&campaigns), "level {level}");
+        let spec = create("after");
+        assert!(spec["frequency_cap"] == 3 && spec["late_window_ms"] != 0, "level {level}: {spec}");
+        assert!(!is_told(), "level {level}");
+    }
+}
+
 /// Parses the rows of a feed and sorts them, because the rows of different shards come in any order.
 fn feed_rows(lines: &[u8]) -> Vec<Value> {
     let rows = serde_json::Deserializer::from_slice(lines).into_iter();
@@ -250,6 +279,10 @@ fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
             answer["entries"].as_array_mut().expect("a list").push(rounding);
             until_rounded(cluster);
         }
+        if line == "lift capped" {
+            // Before level 9, held-out listeners reached the frequency cap sooner than the others.
+            answer = json!({"campaigns": 0, "campaigns_biased": 1, "estimate": null});
+        }
         check(cluster, line, &answer);
     }
     let spent = match level {
@@ -314,9 +347,13 @@ fn check_late_plays(cluster: &Cluster, sample: &Value) {
 fn check_block(cluster: &Cluster) {
     let run = |line: &str| cluster.json(0, &line.split(' ').collect::<Vec<_>>());
     run("campaign create new --owner label --track u-running,free --end +1h --budget 1000000.00 --price 0.01");
-    let score = "score --listener anna --market DE --candidate u-running:1,free:1 --offers";
-    let offers = until("an offer", || run(score)["offers"].as_array().filter(|offers| !offers.is_empty()).cloned());
-    assert_eq!(offers.iter().map(|offer| &offer["track_id"]).collect::<Vec<_>>(), ["free"]);
+    let score = "score --listener anna --market DE --candidate a:1,b:1,c:1,d:1,u-running:0.9999,free:0.999";
+    let promoted = until("a placement", || {
+        let slate = run(&format!("{score} --slate-length 4 --build-slate"));
+        let tracks = slate["tracks"].as_array()?.iter().filter(|track| track["placement"].is_object());
+        Some(tracks.map(|track| track["track_id"].clone()).collect::<Vec<_>>()).filter(|tracks| !tracks.is_empty())
+    });
+    assert_eq!(promoted, ["free"]);
 }
 
 /// The token may only read, and only the campaigns of its owner.

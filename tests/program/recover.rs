@@ -15,6 +15,7 @@ use serde_json::Value;
 use tokio::{runtime::Runtime, task::JoinSet};
 
 use andante_testkit::cluster::{Cluster, Setup, copy_dir, until};
+use andante_testkit::slates;
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
 const HOUR_MS: u64 = 3_600_000;
@@ -88,19 +89,13 @@ impl Load {
 
 async fn work(client: Client, acknowledged: Acknowledged, worker: usize) {
     for turn in 0.. {
-        let request = v1::ScoreRequest {
-            listener_id: format!("listener-{worker}-{turn}"),
-            surface: "radio".into(),
-            market: "DE".into(),
-            candidates: (0..CAMPAIGNS)
-                .map(|i| v1::Candidate { track_id: format!("track-{i}"), relevance: 1.0 })
-                .collect(),
-            slots: 3,
-            ..Default::default()
-        };
+        let tracks: Vec<String> = (0..3).map(|i| format!("track-{}", (3 * turn + i) % CAMPAIGNS)).collect();
+        let request = slates::request(&tracks.iter().map(String::as_str).collect::<Vec<_>>());
+        let request = v1::BuildSlateRequest { listener_id: format!("listener-{worker}-{turn}"), ..request };
         // Nodes die meanwhile.
-        let Ok(reply) = client.score(request).await else { continue };
-        if reply.placements.is_empty() {
+        let Ok(slate) = client.request_slate(&request).await else { continue };
+        let placements: Vec<v1::Placement> = slate.placements().cloned().collect();
+        if placements.is_empty() {
             continue;
         }
         let event = |placement: &v1::Placement| v1::OutcomeEvent {
@@ -110,18 +105,18 @@ async fn work(client: Client, acknowledged: Acknowledged, worker: usize) {
             stream_ms: 60_000,
             new_listener: false,
         };
-        let Ok(reported) = client.report(reply.placements.iter().map(event).collect()).await else { continue };
+        let Ok(reported) = client.report(placements.iter().map(event).collect()).await else { continue };
         let mut acknowledged = acknowledged.lock().expect("no panic");
-        for (placement, _) in reply.placements.into_iter().zip(reported).filter(|(_, fate)| fate.acknowledged()) {
+        for (placement, _) in placements.into_iter().zip(reported).filter(|(_, fate)| fate.acknowledged()) {
             *acknowledged.entry(placement.campaign).or_default() += 1;
         }
     }
 }
 
 /// Checks that the money of every acknowledged stream is settled or reserved, so that it cannot be spent again.
-fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, acknowledged: &Acknowledged) -> Vec<v1::Campaign> {
+fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, acknowledged: &Acknowledged) {
     let acknowledged = acknowledged.lock().expect("no panic").clone();
-    let campaigns = (0..CAMPAIGNS).map(|i| {
+    for i in 0..CAMPAIGNS {
         let campaign = runtime.block_on(client.get_campaign(&name(i))).expect("answers");
         let ledger = campaign.ledger.unwrap_or_default();
         let budget_micros = campaign.spec.as_ref().map_or(0, |spec| spec.budget_micros);
@@ -130,9 +125,7 @@ fn nothing_is_spent_twice(runtime: &Runtime, client: &Client, acknowledged: &Ack
         let acknowledged = acknowledged.unwrap_or(0);
         assert!(acknowledged * PRICE_MICROS <= used_micros, "{}: {acknowledged} were billed, but {ledger:?}", name(i));
         assert!(used_micros <= budget_micros, "{}: overspent: {ledger:?}", name(i));
-        campaign
-    });
-    campaigns.collect()
+    }
 }
 
 fn recover(cluster: &Cluster, more: &[&str]) -> Value {
@@ -163,12 +156,13 @@ fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
     drop(load);
     fs::remove_dir_all(&cluster.members[1].data_dir).expect("the disk is gone");
 
-    let said = recover(&cluster, &["--lost-at", "latest"]);
+    let said = recover(&cluster, &[]);
     assert!(said["held_back"].as_array().is_some_and(|held_back| !held_back.is_empty()), "{said}");
     cluster.run(SURVIVOR);
     cluster.until_ready(SURVIVOR);
     let left = client(&runtime, vec![cluster.members[SURVIVOR].grpc.to_string()]);
     nothing_is_spent_twice(&runtime, &left, &acknowledged);
+    assert_eq!(cluster.json(SURVIVOR, &["cluster", "resume"])["was_paused"], true);
     let load = Load::start(&runtime, &left, &acknowledged);
     load.until_billed(30);
     drop(load);
@@ -180,7 +174,7 @@ fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
 }
 
 #[test]
-fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
+fn a_node_that_missed_the_end_starts_paused_and_revives_no_revoked_token() {
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 3, 4));
     cluster.until_healthy();
     let runtime = Runtime::new().expect("a runtime");
@@ -188,23 +182,45 @@ fn a_node_that_missed_the_end_spends_nothing_that_may_be_gone() {
     let all = client(&runtime, cluster.addresses());
     runtime.block_on(all.import_campaigns((0..CAMPAIGNS).map(spec).collect(), |_| {})).expect("imports");
     let load = Load::start(&runtime, &all, &acknowledged);
+    let token_ids = |cluster: &Cluster, node: usize| -> Vec<String> {
+        let client = client(&runtime, vec![cluster.members[node].grpc.to_string()]);
+        runtime
+            .block_on(client.list_tokens(v1::ListTokensRequest {}))
+            .expect("lists")
+            .access_tokens
+            .into_iter()
+            .map(|token| token.id)
+            .collect()
+    };
+    let first_ids = token_ids(&cluster, 0);
+    cluster.command(0, &["access", "token", "create", "seller", "--role", "seller"]);
+    let seller = token_ids(&cluster, 0).into_iter().find(|id| !first_ids.contains(id)).expect("was created");
+    until("the survivor to have the token", || token_ids(&cluster, SURVIVOR).contains(&seller).then_some(()));
     load.until_billed(100);
     cluster.kill(SURVIVOR);
+    let killed_ms = SystemClock::default().now_ms();
     load.until_billed(100);
+    until("the revocation", || {
+        cluster.try_command(0, &["access", "token", "revoke", &seller]);
+        (!token_ids(&cluster, 0).contains(&seller)).then_some(())
+    });
     (0..2).for_each(|i| cluster.kill(i));
     drop(load);
 
-    let said = recover(&cluster, &["--lost-at", "now"]);
-    let was_behind = |shard: &Value| shard["was_behind"] == true;
-    assert!(said["shards"].as_array().is_some_and(|shards| shards.iter().all(was_behind)), "{said}");
+    let said = recover(&cluster, &[]);
+    assert_eq!((&said["may_lack_writes"], &said["paused"]), (&Value::from(true), &Value::from(true)));
+    assert!(said["latest_ms"].as_u64().is_some_and(|ms| (killed_ms - HOUR_MS..=killed_ms).contains(&ms)), "{said}");
     cluster.run(SURVIVOR);
     cluster.until_ready(SURVIVOR);
     let left = client(&runtime, vec![cluster.members[SURVIVOR].grpc.to_string()]);
-    for campaign in nothing_is_spent_twice(&runtime, &left, &acknowledged) {
-        let ledger = campaign.ledger.unwrap_or_default();
-        let spec = campaign.spec.unwrap_or_default();
-        assert_eq!(ledger.settled_micros + ledger.open_micros, spec.budget_micros, "{}", spec.name);
+    for i in 0..CAMPAIGNS {
+        let explanation = runtime.block_on(left.get_campaign(&name(i))).expect("answers").explanation;
+        assert_eq!(explanation, "the whole cluster is paused after a restore or a recovery");
     }
+    let status = cluster.json(SURVIVOR, &["cluster", "status"]).to_string();
+    assert!(status.contains("andante cluster resume"), "{status}");
+    let [new_id] = &token_ids(&cluster, SURVIVOR)[..] else { panic!("only a new operator's token exists") };
+    assert!(*new_id != seller && !first_ids.contains(new_id));
 
     // A node that was believed to be lost comes back with the billings that the survivor missed.
     cluster.run(0);
@@ -239,8 +255,7 @@ fn old_copies_with_writes_of_their_own_are_used_only_on_request() {
         copy_dir(&dir(&cluster, SURVIVOR), &image);
         cluster.members[SURVIVOR].signal("CONT");
         let [image, first, second] = [&image, &old[0], &old[1]].map(|dir| dir.display().to_string());
-        let args =
-            ["cluster", "recover", "--json", "--lost-at", "latest", "--data-dir", &image, "--other", &first, &second];
+        let args = ["cluster", "recover", "--json", "--data-dir", &image, "--other", &first, &second];
         let summary: Value = serde_json::from_slice(&cluster.try_command(SURVIVOR, &args).stdout).ok()?;
         (summary["shards"][0]["old_copies"].as_array()?.len() == 2).then_some(())
     });
@@ -254,7 +269,7 @@ fn old_copies_with_writes_of_their_own_are_used_only_on_request() {
     (0..2).for_each(|node| cluster.kill(node));
 
     let [first, second, survivor] = [0, 1, SURVIVOR].map(|node| dir(&cluster, node).display().to_string());
-    let others = ["--other", &first, "--other", &second, "--lost-at", "latest"];
+    let others = ["--other", &first, "--other", &second];
     let args = [&["cluster", "recover", "--data-dir", &survivor, "--yes", "--json"], &others[..]].concat();
     let refused = cluster.try_command(SURVIVOR, &args);
     assert_eq!(refused.status.code(), Some(REFUSED), "{refused:?}");
@@ -296,6 +311,7 @@ fn a_backup_from_a_stopped_nodes_disk_equals_one_of_the_running_node() {
     assert_eq!(refused.status.code(), Some(4), "the node runs");
     assert!(!stopped.exists());
     cluster.kill(0);
+    let killed_ms = SystemClock::default().now_ms();
 
     let mut before = BTreeMap::new();
     let mut after = BTreeMap::new();
@@ -313,4 +329,6 @@ fn a_backup_from_a_stopped_nodes_disk_equals_one_of_the_running_node() {
     for key in ["cluster_id", "incarnation", "campaigns", "shards", "digest"] {
         assert_eq!(of_stopped[key], of_running[key], "{key}");
     }
+    let as_of_ms = of_stopped["begun_ms"].as_u64().expect("a time");
+    assert!((killed_ms - HOUR_MS..=killed_ms).contains(&as_of_ms), "the backup has the date of its last entry");
 }

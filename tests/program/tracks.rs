@@ -99,5 +99,6 @@ fn a_register_names_tracks_restricts_an_owner_and_survives_a_restore() {
     until_barred(&restored, &["nl-02", "typo"]);
     says(import(&restored, "track", "id,owner,eligible\nnl-01,south,\nnl-02,north,yes", ""), 0, "2 updated");
     until_barred(&restored, &["nl-01", "typo"]);
+    restored.run("cluster resume");
     restored.bill("nl-02");
 }

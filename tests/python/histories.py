@@ -45,6 +45,14 @@ class Histories(unittest.TestCase):
         history.record(slate("x", "y"), NOW + timedelta(days=7) + MILLISECOND)
         self.assertEqual(history.to_message().campaigns, ["x", "y", "x", "y"])
 
+    def test_an_unused_placement_stays_if_it_counts_for_lift(self):
+        for flags, kept in [(0, []), (4, ["spring"])]:
+            placement = Placement(campaign="spring", token=bytes([3] * 47 + [flags] + [3] * 16))
+            history = History()
+            history.record(Slate(["t"], {"t": placement}), NOW)
+            history.record_not_used(placement)
+            self.assertEqual((history.to_message().campaigns, history.to_message().keeps_measured), (kept, True))
+
     def test_a_full_history_drops_its_oldest_promotions(self):
         history = History()
         for later_ms in reversed(range(1_010)):

@@ -1,7 +1,8 @@
 //! Frequency caps hold across nodes. No node hands a campaign out to a listener more often than the cap allows. In what the
 //! others handed out it counts all that is a few seconds old, while there are no faults and the shard keeps its leader.
 //! A token that was played counts for the whole window, even if it is a hold-out or its last report freed its money.
-//! So does an unreported token of a campaign with a late window. The oracle `listed-caps` judges requests with a history.
+//! So do an unreported token of a campaign with a late window, and every token that counts for lift.
+//! The oracle `listed-caps` judges requests with a history.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,6 +57,8 @@ pub(super) struct Caps {
     /// Tokens that count no longer unless they were played: they were not used, or their allowances have closed.
     released: BTreeSet<TokenId>,
     closed: BTreeSet<(u64, u32, u32)>,
+    /// The allowances whose measured tokens count from their claims on.
+    capping_claims: BTreeSet<AllowanceId>,
     /// The allowances of campaigns with a late window.
     late: BTreeSet<AllowanceId>,
     /// Their tokens that can bill late, and that nobody has reversed. They still count after the allowance has closed.
@@ -87,6 +90,7 @@ impl Caps {
             finished,
             released,
             closed,
+            capping_claims: BTreeSet::new(),
             late: BTreeSet::new(),
             lasting: BTreeSet::new(),
             serve_only: BTreeSet::new(),
@@ -148,8 +152,11 @@ impl Caps {
     fn settled(&mut self, outcome: &proto::Outcome, status: proto::OutcomeStatus) {
         use proto::OutcomeStatus::{Billed, Recorded, Released};
         let token = TokenId::from(outcome);
-        // The node's own count of a placement for lift is no play.
+        // Before feature level 9, the node's own count of a placement for lift is no play.
         if outcome.kind() == proto::Kind::Claimed {
+            if status == Recorded && self.capping_claims.contains(&token.allowance()) {
+                self.played.insert(token);
+            }
             return;
         }
         if outcome.kind() == proto::Kind::NotUsed && !outcome.hold_out {
@@ -219,6 +226,7 @@ impl Oracle for Caps {
                     if let Some(allowance) = campaign.and_then(|campaign| campaign.open.get(number)) {
                         let holder = (allowance.holder.node_id, allowance.holder.boot_id);
                         self.holders.insert((*key, *incarnation, *number), holder);
+                        self.capping_claims.extend(allowance.caps_claims.then_some((*key, *incarnation, *number)));
                     }
                 }
                 Effect::Closed { key, incarnation, number, .. } => {

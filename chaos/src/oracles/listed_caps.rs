@@ -129,6 +129,7 @@ mod tests {
     /// The history has an entry for the album at each of these ages. The reply has used it, and has these tokens.
     fn holds(ages_ms: Option<&[u64]>, marks: &[bool]) -> bool {
         let history = ages_ms.map(|ages_ms| v1::PromotionHistory {
+            keeps_measured: true,
             campaigns: vec![ALBUM.to_owned(); ages_ms.len()],
             times_ms: ages_ms.iter().map(|age_ms| epoch_ms() - age_ms).collect(),
         });

@@ -1,5 +1,6 @@
-//! Money pays once, even if most nodes are lost for good and one goes on. What clients were told to be billed is
-//! settled or set aside there, so that it pays for nothing else, and no token is handed out twice.
+//! Money pays once, even if most nodes are lost for good and one goes on. That node starts paused, because it cannot know
+//! the money of the lost allowances. Whatever else clients were told to be billed is settled or set aside there, so that it
+//! pays for nothing else, and no token is handed out twice.
 //!
 //! While a majority lives, the oracle `promises` checks more than this.
 
@@ -7,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_actor::shard::Role;
 use andante_api::v1;
+use andante_base::blocked;
 use andante_campaign::{
     book::{CampaignState, Effect},
     proto::State,
@@ -37,9 +39,26 @@ pub(super) struct Told {
     billed: BTreeSet<TokenId>,
     billed_micros: BTreeMap<Campaign, u64>,
     is_majority_lost: bool,
+    /// Whether a node has run since then.
+    is_recovered: bool,
 }
 
 impl Told {
+    /// Forgets the billings that a recovered campaign neither has nor keeps a token's money for. Whoever resumes the
+    /// cluster accepts their loss.
+    fn accept_loss(&mut self, campaign: &CampaignState) {
+        let at = (campaign.key, campaign.incarnation);
+        let mut known_micros = campaign.ledger.settled_micros();
+        for token in self.billed.iter().filter(|token| (token.campaign, token.incarnation) == at) {
+            if let Some(allowance) = campaign.open.get(&token.number)
+                && !allowance.is_settled(token.sequence)
+            {
+                known_micros += allowance.price_micros;
+            }
+        }
+        self.billed_micros.entry(at).and_modify(|told| *told = known_micros.min(*told));
+    }
+
     fn check(&self, campaign: &CampaignState, now_ms: u64) -> Found {
         // An opt-in spends no money, so a recovery sets nothing aside for its lost plays.
         if campaign.spec.opt_in.is_some() {
@@ -113,11 +132,24 @@ impl Oracle for Told {
 
     fn majority_lost(&mut self) -> bool {
         self.is_majority_lost = true;
+        self.is_recovered = false;
         true
     }
 
     fn tick(&mut self, world: &World) -> Found {
-        if !self.is_majority_lost || !world.now_ms().is_multiple_of(CHECK_EVERY_MS) {
+        if self.is_majority_lost
+            && !self.is_recovered
+            && let Some((_, node)) = world.running().next()
+        {
+            self.is_recovered = true;
+            if !blocked::is_paused(&node.host().directory().borrow()) {
+                return Err("the recovered cluster is not paused, although it may lack writes".to_owned());
+            }
+            for shard in world.replicas_on(&node) {
+                shard.book().campaigns().for_each(|campaign| self.accept_loss(campaign));
+            }
+        }
+        if !self.is_recovered || !world.now_ms().is_multiple_of(CHECK_EVERY_MS) {
             return Ok(());
         }
         let now_ms = epoch_ms() + world.now_ms();

@@ -11,6 +11,7 @@ pub(super) enum Advice {
     Operate(OperationSpec),
     AddNode,
     Finalize,
+    Resume,
     /// It confirms the clock of the node at this position, or else of any node.
     ConfirmClock(Option<usize>),
     LimitListenerCost(f64),
@@ -44,6 +45,7 @@ pub(super) fn parse(command: &str) -> Option<Advice> {
         ["cluster", "transfer", shard, "--to", node] => operate(OperationKind::Transfer, shard, node),
         // The client that has begun the restore repeats it until it is complete.
         ["backup", "restore", ..] => Some(Advice::Look),
+        ["cluster", "resume"] => Some(Advice::Resume),
         ["cluster", "finalize"] => Some(Advice::Finalize),
         ["cluster", "settings", "--set", setting] => {
             Some(Advice::LimitListenerCost(setting.strip_prefix("listener_cost_limit=")?.parse().ok()?))

@@ -68,8 +68,9 @@ pub(super) async fn follow_status(client: &Client, is_wanted: fn(&Advice) -> boo
     // The status reports a refused copy for longer than a run lasts, although the mistake has been mended.
     let had_copy = client.plan.has("cloned-node") || client.plan.has("old-copy");
     let (copies, troubles): (Vec<_>, Vec<_>) = status.troubles.iter().partition(|remark| had_copy && adds_node(remark));
-    // Notes wait until the troubles are over. A cluster that the plan has made small stays so.
-    let notes = status.notes.iter().filter(|note| troubles.is_empty() && !adds_node(note));
+    let resumes = |remark: &v1::Remark| advice::parse(&remark.command) == Some(Advice::Resume);
+    // Notes other than the pause wait until the troubles are over. A cluster that the plan has made small stays so.
+    let notes = status.notes.iter().filter(|note| resumes(note) || troubles.is_empty() && !adds_node(note));
     // The workloads try expired and revoked tokens on purpose.
     let notes = notes.filter(|note| note.command != "andante access token list");
     // An operator who has turned the balancer on leaves an imbalance to it.
@@ -89,7 +90,7 @@ pub(super) async fn follow_status(client: &Client, is_wanted: fn(&Advice) -> boo
         }
     }
     let is_healthy = status.health() == ClusterHealth::Healthy || !copies.is_empty();
-    is_healthy && troubles.is_empty() && status.feature_level == FEATURE_LEVEL
+    is_healthy && troubles.is_empty() && !status.notes.iter().any(resumes) && status.feature_level == FEATURE_LEVEL
 }
 
 async fn carry_out(client: &Client, advice: Advice) -> Result<(), Status> {
@@ -106,6 +107,9 @@ async fn carry_out(client: &Client, advice: Advice) -> Result<(), Status> {
             tokio::time::sleep(JOINED).await;
         }
         Advice::Finalize => finalize(client).await?,
+        Advice::Resume => {
+            client.call(DEADLINE, &v1::ResumeClusterRequest {}).await?;
+        }
         Advice::ConfirmClock(node) => {
             let request = v1::ConfirmClockRequest { expected_now_ms: true_now_ms() };
             let answer = client.call_node(node.unwrap_or_else(|| client.any_node()), DEADLINE, &request).await;

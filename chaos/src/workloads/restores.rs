@@ -57,6 +57,9 @@ pub(super) async fn restored(client: &Client) {
     }
     client.witness.line(client.true_ms(), "the backup is restored");
     client.witness.client_event(&ClientEvent::Restored);
+    while step(client, &v1::ResumeClusterRequest {}).await.is_err() {
+        client.pause(RETRY_MS).await;
+    }
 }
 
 async fn restore(client: &Client, campaigns: &[Vec<u8>], digest: LedgersDigest) -> Result<(), Status> {
@@ -65,7 +68,7 @@ async fn restore(client: &Client, campaigns: &[Vec<u8>], digest: LedgersDigest) 
     let begin = v1::BeginRestoreRequest {
         backup_id: backup_id.clone(),
         incarnation: 1,
-        settings: Some(client.plan.settings.cluster().into()),
+        settings: step(client, &v1::DescribeClusterRequest {}).await?.settings,
         next_incarnation: LAST_INCARNATION + 1,
         campaigns: count,
         ..Default::default()

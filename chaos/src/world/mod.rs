@@ -39,7 +39,7 @@ use self::{
     trap::ExecutorTrap,
 };
 use crate::{
-    clock::{Skew, epoch_ms},
+    clock::Skew,
     dice::Dice,
     events::NodeEvent,
     plan::{Plan, ZONES},
@@ -504,7 +504,7 @@ impl World {
         self.is_majority_lost = true;
         self.witness.majority_lost(self.now_ms());
         (0..self.nodes.len()).filter(|node| *node != left).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
-        self.nodes[left].send(Errand::GoOn { lost_ms: epoch_ms() + self.now_ms() });
+        self.nodes[left].send(Errand::GoOn);
     }
 
     /// Stops all machines and loses all disks. At their next start, the nodes form a new cluster.

@@ -68,10 +68,7 @@ pub enum Errand {
         takes_over: bool,
     },
     /// All other nodes are lost for good, and it goes on without them.
-    GoOn {
-        /// When they were lost, UTC milliseconds.
-        lost_ms: u64,
-    },
+    GoOn,
 }
 
 /// The part of a node that outlives its process, and access to the running process.
@@ -311,13 +308,12 @@ impl NodeSlot {
     }
 
     /// Makes the node the only one of its cluster, with what its disks have.
-    fn go_on(&self, lost_ms: u64) -> anyhow::Result<()> {
+    fn go_on(&self) -> anyhow::Result<()> {
         let old = self.disks();
         let new = Arc::new(Disks::new(old.dir.clone(), self.observer()));
         let env = self.env(&self.name, Arc::new(Recovering { old: old.clone(), new: new.clone() }));
-        let options =
-            Options { data_dir: old.dir.clone(), others: Vec::new(), lost_ms: Some(lost_ms), preferred: None };
-        Recovery::inspect(&env, options, || ())?.force_single_node()?;
+        let options = Options { data_dir: old.dir.clone(), others: Vec::new(), may_be_old: false, preferred: None };
+        Recovery::inspect(&env, options, || ())?.force_single_node(false)?;
         self.mount(new);
         self.witness.markers.hit("recovered-without-majority");
         Ok(())
@@ -345,7 +341,7 @@ impl NodeSlot {
         let errand = self.errand.lock().take();
         match errand {
             None => {}
-            Some(Errand::GoOn { lost_ms }) => self.go_on(lost_ms).context("the node can't go on alone")?,
+            Some(Errand::GoOn) => self.go_on().context("the node can't go on alone")?,
             Some(Errand::OldCopy { image, takes_over }) => {
                 let disks = self.try_copy(&self.name, &image).await?;
                 if takes_over {

@@ -92,6 +92,7 @@ rpcs! {
     Report(ReportRequest) -> ReportResponse;
     RestoreCampaigns(RestoreCampaignsRequest) -> RestoreCampaignsResponse;
     ResumeCampaign(ResumeCampaignRequest) -> ResumeCampaignResponse;
+    ResumeCluster(ResumeClusterRequest) -> ResumeClusterResponse;
     Reverse(ReverseRequest) -> ReverseResponse;
     RevokeToken(RevokeTokenRequest) -> RevokeTokenResponse;
     RotateTokenKeys(RotateTokenKeysRequest) -> RotateTokenKeysResponse;

@@ -37,6 +37,8 @@ pub struct CellSettings {
     pub relative_floor: f64,
     /// Frequency cap.
     pub frequency: FrequencyLimit,
+    /// The late window, through which a hold-out lasts.
+    pub late_window_ms: u64,
     /// Whether its state is ACTIVE.
     pub active: bool,
 }
@@ -64,6 +66,7 @@ impl CellSettings {
             goal: spec.goal().kind(),
             relative_floor: spec.relative_floor,
             frequency: FrequencyLimit::from(&**spec),
+            late_window_ms: spec.late_window_ms,
             active: campaign.state == State::Active,
         }
     }

@@ -204,7 +204,7 @@ fn a_capped_listener_costs_no_token() {
 #[test]
 fn a_request_with_a_history_is_counted_there_alone_and_leaves_nothing_behind() {
     let cell = served(1);
-    let [empty, full] = [History::default(), History::from_iter([(cell.key, 0)])];
+    let [empty, full] = [History::default(), History::new([(cell.key, 0)], true)];
     let take = |history| cell.take(&ScoreQuery { history: Some(history), ..query(0) }).map(drop);
     assert_eq!((take(&full), take(&empty)), (Err(TakeRefused::FrequencyCap), Ok(())));
     assert!(cell.shard.cap_memory().bytes() == 0 && !cell.shard.has_issued());

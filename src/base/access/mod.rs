@@ -29,6 +29,7 @@ mod proto {
 
 pub use certificate::{CertificateSource, ServerTls};
 pub use first::OPERATOR_TOKEN_FILE;
+pub use parts::token_settings;
 pub use person::{PERSON_PREFIX, Person};
 pub use role::{Role, Roles};
 pub use sign_on::{SignOn, SignOnConfig, SignOnError};

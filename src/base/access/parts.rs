@@ -17,6 +17,11 @@ pub(super) fn setting(part: usize) -> String {
     if part == FIRST { "access_tokens".into() } else { format!("access_tokens/{part}") }
 }
 
+/// The names of all settings with access tokens. A node whose directory has none of them creates a first operator's token.
+pub fn token_settings() -> impl Iterator<Item = String> {
+    (0..PARTS).map(setting)
+}
+
 /// All parts but the first, in the order in which the token with this id tries them.
 pub(super) fn further(id: u64) -> impl Iterator<Item = usize> {
     let own = (id % (PARTS as u64 - 1)) as usize;

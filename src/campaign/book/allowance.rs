@@ -26,6 +26,8 @@ pub struct Allowance {
     pub late_window_ms: u64,
     /// Shortest stream that counts, as of the grant; `None`: the campaign's, whatever it is now.
     pub min_stream_ms: Option<u64>,
+    /// Whether a measured token counts for the frequency cap from its claim on, whatever is reported later.
+    pub caps_claims: bool,
     /// The only holder that hands out its tokens.
     pub holder: Holder,
     /// When it was granted.
@@ -136,6 +138,7 @@ impl Allowance {
             hold_ms: terms.hold_ms,
             late_window_ms: terms.late_window_ms,
             min_stream_ms: terms.min_stream_ms,
+            caps_claims: terms.caps_claims,
             holder,
             granted_ms: times.granted_ms,
             issue_until_ms: times.issue_until_ms,
@@ -282,6 +285,11 @@ impl Allowance {
         self.measured.set(sequence)
     }
 
+    /// Whether the frequency cap has counted a token at its claim.
+    pub(super) fn has_capped_claim(&self, sequence: u32) -> bool {
+        self.caps_claims && self.measured.get(sequence)
+    }
+
     /// Counts a token's stream for lift. Returns false if it has been counted before.
     pub(super) fn measure_stream(&mut self, sequence: u32) -> bool {
         self.measured_streams.set(sequence)
@@ -375,6 +383,7 @@ impl Allowance {
             skips: note(Note::Skip),
             saves: note(Note::Save),
             min_stream_ms: self.min_stream_ms,
+            caps_claims: self.caps_claims,
             finished: self.finished.as_bytes().to_vec(),
             day: self.day,
             late_window_ms: self.late_window_ms,
@@ -398,6 +407,7 @@ impl Allowance {
             hold_ms: record.hold_ms,
             late_window_ms: record.late_window_ms,
             min_stream_ms: record.min_stream_ms,
+            caps_claims: record.caps_claims,
             holder: record.holder.ok_or("an allowance has no holder")?,
             granted_ms: record.granted_ms,
             issue_until_ms: record.issue_until_ms,
@@ -462,6 +472,7 @@ pub(super) struct Terms {
     pub(super) late_window_ms: u64,
     /// `None`: not frozen.
     pub(super) min_stream_ms: Option<u64>,
+    pub(super) caps_claims: bool,
 }
 
 /// When an allowance was granted, and until when its tokens may be handed out.
@@ -487,7 +498,13 @@ mod tests {
     use super::*;
 
     fn allowance(n: u32) -> Allowance {
-        let terms = Terms { price_micros: 10, hold_ms: 60_000, late_window_ms: 0, min_stream_ms: Some(30_000) };
+        let terms = Terms {
+            price_micros: 10,
+            hold_ms: 60_000,
+            late_window_ms: 0,
+            min_stream_ms: Some(30_000),
+            caps_claims: true,
+        };
         Allowance::new(1, n, terms, Holder::default(), Times { granted_ms: 0, issue_until_ms: 5_000, day: None })
     }
 

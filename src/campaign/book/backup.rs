@@ -12,7 +12,7 @@ use std::{
 
 use crate::{
     book::{
-        Book, CampaignState, Effect, Loss, RegisterPage, StoredCampaign, accounts,
+        Book, CampaignState, Effect, RegisterPage, StoredCampaign, accounts,
         allowance::{Allowance, Note},
         apply::refused,
         archive::{Archive, Records},
@@ -322,34 +322,6 @@ pub fn is_final_ledger(removed: &proto::Campaign) -> bool {
 /// The history in an entry that has been checked.
 fn history_of(entry: &proto::Campaign) -> Records {
     Records::from_backup(entry).expect(VALID)
-}
-
-/// Holds back the money that campaigns may have spent after their backup, which was made at `backup_ms`. As after a
-/// recovery from an old copy, that is all their free money. Returns the changed campaigns and the money that they have
-/// reserved. `is_level_5` says whether the backup has feature level 5 or a later one.
-///
-/// # Errors
-/// A description of the first campaign that is invalid.
-pub fn hold_back_backups(
-    campaigns: Vec<CampaignBackup>,
-    backup_ms: u64,
-    is_level_5: bool,
-) -> Result<(Vec<CampaignBackup>, u64), String> {
-    let mut book = Book { shard_time_ms: backup_ms.min(TIME_MAX_MS), ..Book::new() };
-    let reply = book.restore_campaigns(&[], &RestoreCampaigns { campaigns, ..RestoreCampaigns::default() });
-    if reply != Reply::default() {
-        return Err(reply.detail);
-    }
-    let loss = Loss {
-        is_complete: false,
-        served_longer: true,
-        overdue_before_ms: 0,
-        lost_ms: is_level_5.then_some((backup_ms, backup_ms)),
-        uncommitted_feed_rows: 0,
-    };
-    let recovered = book.hold_back(loss).map_err(|error| error.0)?;
-    let micros = recovered.held_back.iter().fold(0, |sum: u64, held| sum.saturating_add(held.micros));
-    Ok((recovered.book.back_up().campaigns().collect(), micros))
 }
 
 fn name_of(backup: &CampaignBackup) -> &str {

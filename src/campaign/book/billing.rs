@@ -114,7 +114,7 @@ impl Book {
     fn settle_outcome(&mut self, outcome: &Outcome, rules: &Rules<'_>, amounts: &mut Vec<u64>) -> OutcomeStatus {
         let (first, further) = facts(outcome);
         if outcome.measured {
-            let is_new = self.count_placement(outcome, rules.now_ms);
+            let is_new = self.count_placement(outcome, rules);
             if outcome.kind() == Kind::Claimed {
                 return if is_new { OutcomeStatus::Recorded } else { OutcomeStatus::Duplicate };
             }

@@ -169,10 +169,9 @@ impl CampaignState {
     /// Returns whether an issued token has no outcome yet and may still get one. This is also true for a token whose
     /// allowance has not been applied on this replica yet.
     pub fn awaits_outcome(&self, number: u32, sequence: u32) -> bool {
-        match self.open.get(&number).map(|allowance| allowance.marks(sequence)) {
-            Some(marks) => !marks.is_heard() && marks.state == TokenState::Outstanding,
-            None => number >= self.next_allowance,
-        }
+        let Some(allowance) = self.open.get(&number) else { return number >= self.next_allowance };
+        let marks = allowance.marks(sequence);
+        !marks.is_heard() && marks.state == TokenState::Outstanding && !allowance.has_capped_claim(sequence)
     }
 
     /// Returns the time from which the purge age counts. It is when the campaign was ended, or else the end of its

@@ -12,7 +12,7 @@ use crate::{
         day::DAY_MS,
         history::{
             Dimension, History, Tally,
-            buckets::Count,
+            buckets::{Buckets, Count},
             period,
             recent::{Entry, Recent, add_to_past, fold_days},
             rows::{OTHER, RowKey, Rows},
@@ -217,12 +217,17 @@ impl Book {
 
     /// Raises one of the counts for lift. The history must have every outcome that the campaign's counters contain.
     pub(super) fn record_lift(&mut self, at: u32, outcome: &Outcome, count: Count, amount: u64, now_ms: u64) {
+        self.buckets_mut(at, now_ms).add(outcome, count, amount);
+    }
+
+    /// A campaign's counts for lift. Its history begins if it has none.
+    pub(super) fn buckets_mut(&mut self, at: u32, now_ms: u64) -> &mut Buckets {
         let id = self.state(at).id();
         if self.archive.recent_mut(id).is_none() {
             let state = self.state(at).clone();
             self.begin_history(&state, state.tally(), now_ms);
         }
-        self.archive.recent_mut(id).expect("the history has begun").buckets.add(outcome, count, amount);
+        &mut self.archive.recent_mut(id).expect("the history has begun").buckets
     }
 
     /// Begins a campaign's history with this opening row, unless it has one.

@@ -110,7 +110,7 @@ mod token_terms;
 pub mod version;
 
 pub(crate) use self::silences::ClosedTokens;
-pub use backup::{ShardBackup, hold_back_backups, is_final_ledger};
+pub use backup::{ShardBackup, is_final_ledger};
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
 pub use feed::{Backlog, FeedPage};

@@ -113,7 +113,7 @@ impl Book {
         let spec = &state.spec;
         let min_stream_ms = tick.freezes_terms.then_some(spec.min_stream_ms);
         let Spec { price_micros, hold_ms, late_window_ms, .. } = **spec;
-        let terms = Terms { price_micros, hold_ms, late_window_ms, min_stream_ms };
+        let terms = Terms { price_micros, hold_ms, late_window_ms, min_stream_ms, caps_claims: tick.caps_claims };
         let free_on_day_micros = capped_day
             .map_or(u64::MAX, |Day { number, .. }| state.free_micros_on(number, self.settled_on(state, number)));
         let free_micros = state.free_micros().min(free_on_day_micros);

@@ -4,8 +4,10 @@
 //! enough, and it is projected to deliver everything. A campaign that lags takes all it can get, so its rate is what the
 //! traffic offers. That rate replaces the forecast as the plays accumulate.
 //!
-//! Pacing keeps money for plays whose reports are missing. The low end of a projection never counts on those reports.
-//! Its expected value does not either, once too little time is left to replace the plays.
+//! No rate shows how soon the listeners will reach a frequency cap. Where that cap is what limits the forecast, the
+//! forecast therefore stays an upper limit.
+//!
+//! Pacing keeps money for plays whose reports are missing. Only the low end of a projection does without those reports.
 //!
 //! Amounts are plays. Lengths of time are weighted by the usual traffic of each hour of the week.
 
@@ -13,7 +15,7 @@ use std::ops::Range;
 
 use crate::{
     day::DAY_MS,
-    forecast::Interval,
+    forecast::{Interval, Outlook},
     limits::HISTORY_HOURS,
     traffic::{HOUR_MS, Shape},
 };
@@ -26,10 +28,6 @@ const DRIFT: f64 = 0.1;
 const FORECAST_PLAYS: (f64, f64) = (4.0, 16.0);
 /// This many plays say enough by themselves.
 const PLAYS_ENOUGH: f64 = 10.0;
-/// With fewer plays, a campaign may keep pace by chance, so a forecast that expects it to fall short still counts.
-const PLAYS_OVERRULING: f64 = 40.0;
-/// This many plays outweigh any forecast.
-const PLAYS_DECISIVE: f64 = 300.0;
 /// Fewer plays say enough if the plan has wanted this many, and an hour or this share of the flight has been observed.
 const WANTED_ENOUGH: f64 = 5.0;
 const FLIGHT_SHARE_ENOUGH: f64 = 0.05;
@@ -117,7 +115,7 @@ impl Interval {
 impl Delivery {
     /// The plays at the end of the flight. `forecast` has those that the traffic offers from now on. The result is `None`
     /// if there is no forecast and the campaign has not run long enough.
-    pub fn project(&self, forecast: Option<Interval>) -> Option<(Interval, Basis)> {
+    pub fn project(&self, forecast: Option<Outlook>) -> Option<(Interval, Basis)> {
         let done = self.billed + self.awaited;
         let left = (self.most - done).max(0.0);
         let (more, basis) = match self.is_stopped {
@@ -127,16 +125,13 @@ impl Delivery {
         };
         let most = Interval::exactly(self.most.max(self.billed));
         let mut at_end = more.with(most, |more, most| (done + more).min(most));
-        let missing_share = f64::from(self.unreported.share);
-        at_end.low = self.without_unreported(at_end.low, (MISSING_SHARE_MARGIN * missing_share).min(1.0));
-        if self.left_ms <= RECOVERY_MS {
-            at_end.expected = self.without_unreported(at_end.expected, missing_share);
-        }
+        at_end.low = self.without_unreported(at_end.low);
         Some((at_end, basis))
     }
 
-    /// What remains of the plays `at_end` if the missing reports never come, and this share of the next ones is missing too.
-    fn without_unreported(&self, at_end: f64, missing_share: f64) -> f64 {
+    /// What remains of the plays `at_end` if the missing reports never come, and the next ones go missing too.
+    fn without_unreported(&self, at_end: f64) -> f64 {
+        let missing_share = (MISSING_SHARE_MARGIN * f64::from(self.unreported.share)).min(1.0);
         let unreported = f64::from(self.unreported.plays);
         // Without a late window, those plays are not awaited, but pacing still does not spend their money.
         let reachable = (at_end - unreported.min(self.awaited)).min(self.most - unreported);
@@ -145,11 +140,12 @@ impl Delivery {
         self.billed + further * (1.0 - missing_share * before_recovery)
     }
 
-    /// The plays beyond the billed ones that an edited campaign can get. The forecast offers it `before` without the edit,
-    /// and `after` with it. The projection changes in the same proportion, so an edit that changes nothing agrees with it.
-    pub fn after_edit(&self, before: Interval, after: Interval) -> Interval {
+    /// The plays beyond the billed ones that an edited campaign can get. The forecast is `unedited` without the edit, and
+    /// `after` with it. The projection changes in the same proportion, so an edit that changes nothing agrees with it.
+    pub fn after_edit(&self, unedited: Outlook, after: Interval) -> Interval {
+        let before = unedited.plays;
         let left = (self.most - self.billed - self.awaited).max(0.0);
-        let projected = self.further_plays(left, Some(before)).filter(|_| before.expected > 0.0 && left >= 1.0);
+        let projected = self.further_plays(left, Some(unedited)).filter(|_| before.expected > 0.0 && left >= 1.0);
         let further = match projected {
             // A campaign that keeps pace shows only that there is enough.
             Some((_, Basis::Pace)) if before.expected >= left => after,
@@ -159,16 +155,18 @@ impl Delivery {
         further.with(further, |plays, _| self.awaited + plays)
     }
 
-    /// Whether a forecast could change the projection much.
-    pub fn needs_forecast(&self) -> bool {
-        let is_settled = || match self.project(None) {
-            Some((_, Basis::Pace)) => !self.is_limited,
-            _ => self.is_limited,
-        };
-        !(self.is_stopped || self.recent >= PLAYS_DECISIVE && is_settled())
+    fn further_plays(&self, left: f64, forecast: Option<Outlook>) -> Option<(Interval, Basis)> {
+        let (plays, basis) = self.by_rate(left, forecast.map(|forecast| forecast.plays))?;
+        match forecast {
+            Some(Outlook { plays: most, is_capped: true }) if most.expected < plays.expected => {
+                Some((plays.with(most, f64::min), Basis::Forecast))
+            }
+            _ => Some((plays, basis)),
+        }
     }
 
-    fn further_plays(&self, left: f64, forecast: Option<Interval>) -> Option<(Interval, Basis)> {
+    /// The further plays if the campaign's rate lasts.
+    fn by_rate(&self, left: f64, forecast: Option<Interval>) -> Option<(Interval, Basis)> {
         let Self { recent, recent_ms, left_ms, .. } = *self;
         if recent_ms <= 0.0 || left_ms <= 0.0 {
             return forecast.map(|forecast| (forecast, Basis::Forecast));
@@ -177,13 +175,11 @@ impl Delivery {
         let wanted = left * recent_ms / left_ms;
         let is_long = self.elapsed_ms >= (FLIGHT_SHARE_ENOUGH * (self.elapsed_ms + left_ms)).min(HOUR_MS as f64);
         let says_enough = match forecast {
-            Some(offered) if offered.expected < left => recent >= PLAYS_OVERRULING,
-            Some(_) => recent >= PLAYS_ENOUGH,
+            Some(offered) => offered.expected >= left && recent >= PLAYS_ENOUGH,
             None => recent >= PLAYS_ENOUGH || is_long && wanted >= WANTED_ENOUGH,
         };
         let pace = (recent + 0.5 * recent.sqrt()) / wanted;
-        let recovers =
-            !self.is_limited && forecast.map_or(pace >= PACE_RECOVERABLE, |offered| offered.expected >= left);
+        let recovers = !self.is_limited && (forecast.is_some() || pace >= PACE_RECOVERABLE);
         if says_enough && (pace >= PACE_KEPT || recovers && pace >= PACE_RECOVERABLE / 2.0) {
             let has_room = !self.is_limited && pace >= PACE_KEPT;
             let offered = forecast.map_or(if has_room { PACE_KEPT * left } else { 0.0 }, |forecast| forecast.low);
@@ -270,8 +266,12 @@ mod tests {
         Delivery { most, billed, recent, recent_ms, elapsed_ms, left_ms, is_limited, ..Delivery::default() }
     }
 
-    fn offers(plays: f64) -> Option<Interval> {
-        Some(Interval { low: 0.8 * plays, expected: plays, high: 1.25 * plays })
+    fn offers(plays: f64) -> Option<Outlook> {
+        Some(Outlook { plays: Interval { low: 0.8 * plays, expected: plays, high: 1.25 * plays }, is_capped: false })
+    }
+
+    fn capped(plays: f64) -> Option<Outlook> {
+        offers(plays).map(|outlook| Outlook { is_capped: true, ..outlook })
     }
 
     #[test]
@@ -286,7 +286,10 @@ mod tests {
             ("just begun", at(0.001, 0.0), offers(600.0), Some((578, Basis::Forecast))),
             ("the forecast was too high", at(0.5, 150.0), offers(300.0), Some((308, Basis::Delivery))),
             ("the forecast was far too low", at(0.5, 300.0), offers(1.0), Some((585, Basis::Delivery))),
-            ("on plan against the forecast", at(0.25, 245.0), offers(300.0), Some((1_000, Basis::Pace))),
+            ("on plan against the forecast", at(0.25, 245.0), offers(300.0), Some((953, Basis::Delivery))),
+            ("on plan until listeners reach the cap", at(0.25, 245.0), capped(100.0), Some((345, Basis::Forecast))),
+            ("lagging until they do", at(0.25, 200.0), capped(100.0), Some((300, Basis::Forecast))),
+            ("on plan within the cap", at(0.25, 245.0), capped(900.0), Some((1_000, Basis::Pace))),
             ("on plan by chance", at(0.02, 20.0), offers(490.0), Some((782, Basis::Delivery))),
             ("on plan with awaited plays", awaiting, None, Some((1_000, Basis::Pace))),
             ("lagging", at(0.25, 210.0), None, Some((840, Basis::Delivery))),
@@ -301,12 +304,12 @@ mod tests {
     }
 
     #[test]
-    fn missing_reports_lower_the_low_end_and_near_the_end_of_the_flight_the_expected_plays_too() {
+    fn missing_reports_lower_only_the_low_end() {
         for (case, flight_share, awaited, share, expected) in [
-            ("reports have resumed", 0.95, 50.0, 0.0, [950, 950, 1_000]),
-            ("two of five are missing", 0.95, 50.0, 0.4, [920, 930, 1_000]),
-            ("all are missing", 0.95, 50.0, 1.0, [900, 900, 1_000]),
-            ("without a late window", 0.95, 0.0, 0.4, [920, 930, 1_000]),
+            ("reports have resumed", 0.95, 50.0, 0.0, [950, 1_000, 1_000]),
+            ("two of five are missing", 0.95, 50.0, 0.4, [920, 1_000, 1_000]),
+            ("all are missing", 0.95, 50.0, 1.0, [900, 1_000, 1_000]),
+            ("without a late window", 0.95, 0.0, 0.4, [920, 1_000, 1_000]),
             ("two weeks are left", 0.5, 50.0, 0.4, [896, 1_000, 1_000]),
         ] {
             let delivery = Delivery {
@@ -326,20 +329,11 @@ mod tests {
             let (projected, _) = delivery.project(offers(offered)).unwrap();
             let [before, halved] = [offered, offered / 2.0].map(|plays| offers(plays).unwrap());
             let further = projected.expected - delivery.billed;
-            assert!((delivery.after_edit(before, before).expected - further).abs() < 1e-6);
-            assert!((delivery.after_edit(before, halved).expected - further / 2.0).abs() < 1e-6);
+            assert!((delivery.after_edit(before, before.plays).expected - further).abs() < 1e-6);
+            assert!((delivery.after_edit(before, halved.plays).expected - further / 2.0).abs() < 1e-6);
         }
         let plenty = offers(9_000.0).unwrap();
-        assert_eq!(at(0.25, 245.0).after_edit(plenty, plenty), plenty);
-    }
-
-    #[test]
-    fn many_plays_need_no_forecast_unless_they_contradict_the_diagnosis() {
-        for (billed, is_limited, expected) in
-            [(20.0, true, true), (300.0, true, false), (300.0, false, true), (500.0, false, false), (500.0, true, true)]
-        {
-            assert_eq!(Delivery { is_limited, ..at(0.5, billed) }.needs_forecast(), expected, "{billed} {is_limited}");
-        }
+        assert_eq!(at(0.25, 245.0).after_edit(plenty, plenty.plays), plenty.plays);
     }
 
     #[test]
@@ -375,12 +369,12 @@ mod tests {
         #[test]
         fn a_projection_lies_between_the_billed_plays_and_the_budget(
             (share, billed, awaited, is_limited) in (0.0..=1.0f64, 0.0..=1_000.0f64, 0.0..300.0f64, any::<bool>()),
-            offered in prop::option::of(0.0..1e6f64),
+            (offered, is_capped) in (prop::option::of(0.0..1e6f64), any::<bool>()),
             (plays, missing_share) in (0.0..300.0f32, 0.0..=1.0f32),
         ) {
             let unreported = Unreported { plays, share: missing_share };
             let delivery = Delivery { awaited, unreported, is_limited, ..at(share, billed) };
-            if let Some((Interval { low, expected, high }, _)) = delivery.project(offered.and_then(offers)) {
+            if let Some((Interval { low, expected, high }, _)) = delivery.project(offered.and_then(if is_capped { capped } else { offers })) {
                 prop_assert!([billed, low, expected, high, 1_000.0].is_sorted(), "{low} {expected} {high}");
             }
         }

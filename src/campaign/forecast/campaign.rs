@@ -76,6 +76,10 @@ pub struct Campaign {
     pub capped_plays: f64,
     /// Its frequency cap.
     pub frequency: FrequencyLimit,
+    /// For how long it has run within the latest window of that cap.
+    pub window_used_ms: u64,
+    /// Its placements of that time, which still count for the cap.
+    pub window_placements: f64,
     /// Whether it pays for impressions instead of streams.
     pub bills_impressions: bool,
     /// The share of its placements that its owner expects to bill.
@@ -111,6 +115,9 @@ impl Campaign {
         let expired = if spec.late_window_ms > 0 { 0 } else { counters.expired };
         let ended = counters.released.saturating_sub(counters.held_out) + expired;
         let skipped = if bills_impressions { 0 } else { counters.skips.max(counters.short_streams) };
+        let elapsed_ms = now_ms.saturating_sub(spec.start_ms);
+        let window_used_ms = elapsed_ms.min(spec.frequency_window_ms);
+        let placements = counters.billed + skipped + (counters.expired - expired);
         let markets = spec.markets.iter().filter_map(|market| market.as_bytes().try_into().ok());
         Self {
             bidder: Bidder {
@@ -131,6 +138,8 @@ impl Campaign {
             goal_plays: plays(spec.budget_micros.saturating_sub(settled_micros)),
             capped_plays: if spec.daily_cap_micros == 0 { f64::INFINITY } else { plays(capped_micros) },
             frequency: FrequencyLimit::from(spec),
+            window_used_ms,
+            window_placements: placements as f64 * window_used_ms as f64 / elapsed_ms.max(1) as f64,
             bills_impressions,
             expected_billable_share: spec.expected_billable_share,
             billed: counters.billed as f64,

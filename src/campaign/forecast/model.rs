@@ -57,6 +57,15 @@ impl Interval {
     }
 }
 
+/// The further plays that the traffic offers a booked campaign.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Outlook {
+    /// Their number.
+    pub plays: Interval,
+    /// Whether the frequency cap takes away much of what the campaign could get otherwise.
+    pub is_capped: bool,
+}
+
 /// What keeps a campaign from getting more plays. `andante.v1.ForecastLimit` describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -104,9 +113,15 @@ pub struct Prediction {
     pub deliverable_plays: f64,
     /// One entry for each of the tracks that it may promote.
     pub tracks: Vec<TrackPrediction>,
+    is_capped: bool,
 }
 
 impl Prediction {
+    /// Its supply, as a projection needs it.
+    pub fn outlook(&self) -> Option<Outlook> {
+        Some(Outlook { plays: self.supply?, is_capped: self.is_capped })
+    }
+
     /// Replaces the supply of a `campaign` with a better estimate, and adapts all that follows from it.
     pub fn correct(&mut self, supply: Interval, campaign: &Campaign) {
         let Some(before) = self.supply.filter(|before| before.expected > 0.0) else { return };
@@ -133,7 +148,7 @@ pub struct Answer {
     /// For a booking, the plays that the bystanders lose together.
     pub bystander_loss: f64,
     /// For a booking, the supply of each replaced campaign as it is booked now.
-    pub unedited: Vec<Option<Interval>>,
+    pub unedited: Vec<Option<Outlook>>,
 }
 
 /// Predicts what the asked campaigns of a market get. The evidence must have the rows of all campaigns' tracks.
@@ -163,7 +178,7 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
     let mut answer = Answer { predictions: (0..market.asked).map(prediction).collect(), ..Answer::default() };
     if let Some(without) = &without {
         let replaced = (market.asked..market.campaigns.len()).filter(|number| market.campaigns[*number].is_replaced);
-        answer.unedited = replaced.map(|number| predict_one(&solver, without, number, has_traffic).supply).collect();
+        answer.unedited = replaced.map(|number| predict_one(&solver, without, number, has_traffic).outlook()).collect();
     }
     // The losses of others rest on the same samples as the plays of the new campaigns.
     let is_known = has_traffic && answer.predictions.iter().any(|prediction| prediction.supply.is_some());
@@ -237,7 +252,7 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
     if stopped.is_some() || !is_known {
         let limit = stopped.unwrap_or(Limit::TooLittleTraffic);
         let supply = stopped.map(|_| Interval::default());
-        return Prediction { limit, supply, deliverable_plays: 0.0, tracks };
+        return Prediction { limit, supply, deliverable_plays: 0.0, tracks, is_capped: false };
     }
 
     let mut sums = Sums::default();
@@ -309,5 +324,6 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
         Some((limit, share)) if share < LIMITING_SHARE => limit,
         _ => Limit::Traffic,
     };
-    Prediction { limit, supply: Some(plays), deliverable_plays: plays.low.floor(), tracks }
+    let is_capped = standing.within_frequency < LIMITING_SHARE;
+    Prediction { limit, supply: Some(plays), deliverable_plays: plays.low.floor(), tracks, is_capped }
 }

@@ -4,7 +4,7 @@
 //! its pacer would, and every ceiling moves towards its limit on listener cost.
 
 use super::{
-    campaign::{Bidder, Market, Question},
+    campaign::{Bidder, Campaign, Market, Question},
     evidence::{Evidence, History},
     grid::{Curve, Reach, STEPS, TOP, at, boost_for, position},
     repeats::Listeners,
@@ -416,13 +416,31 @@ impl<'a> Solver<'a> {
         }
         let mut within_frequency = 1.0f64;
         if campaign.frequency.cap > 0 && placements > 0.0 {
-            let flight_ms = campaign.bidder.end_ms.saturating_sub(campaign.bidder.start_ms);
-            let windows = (flight_ms as f64 / campaign.frequency.window_ms.max(1) as f64).max(1.0);
-            let requests = self.history.requests(&supply.period) / windows;
-            within_frequency = self.listeners.within_cap(campaign.frequency.cap, placements / windows, requests);
+            within_frequency = self.within_frequency(campaign, placements, self.history.requests(&supply.period));
             curve.iter_mut().for_each(|plays| *plays *= within_frequency as f32);
         }
         (Standing { plays: curve[STEPS].into(), within_frequency, boost: 0.0, highest }, curve)
+    }
+
+    /// The share that a campaign's frequency cap leaves of the `placements` in the `requests` of the rest of its flight.
+    fn within_frequency(&self, campaign: &Campaign, placements: f64, requests: f64) -> f64 {
+        let rest_ms = campaign.bidder.end_ms.saturating_sub(campaign.bidder.start_ms).max(1);
+        let allowed_in = |length_ms: u64| {
+            let scale = length_ms as f64 / rest_ms as f64;
+            let windows = (length_ms as f64 / campaign.frequency.window_ms.max(1) as f64).max(1.0);
+            let per_window = scale / windows;
+            let share =
+                self.listeners.within_cap(campaign.frequency.cap, placements * per_window, requests * per_window);
+            placements * scale * share
+        };
+        let mut allowed = allowed_in(rest_ms);
+        if campaign.window_placements > 0.0 {
+            // Listeners have used a part of the cap already. More placements than the model allows only show that it
+            // expects too few, so they take no further room.
+            let used = campaign.window_placements.min(allowed_in(campaign.window_used_ms));
+            allowed = allowed.min(allowed_in(campaign.window_used_ms + rest_ms) - used).max(0.0);
+        }
+        allowed / placements
     }
 
     /// For each step, the share of a lot's candidates that its rivals leave. A higher price wins wherever its boost is

@@ -830,6 +830,9 @@ pub struct Tick {
     /// actor has dated it just before shard time was set back. With 0, only the limit of one hour applies. Feature level 8.
     #[prost(uint64, tag = "11")]
     pub life_max_ms: u64,
+    /// Whether the new allowances get `caps_claims`. Feature level 9.
+    #[prost(bool, tag = "12")]
+    pub caps_claims: bool,
 }
 /// One outcome of one authenticated token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -905,6 +908,10 @@ pub struct Outcome {
     /// Whether the token's request carried the listener's history. The frequency cap then records nothing. Feature level 8.
     #[prost(bool, tag = "22")]
     pub has_history: bool,
+    /// Whether that history may lack measured placements that were not used. Only the outcome of a claim has it. Feature
+    /// level 9.
+    #[prost(bool, tag = "23")]
+    pub has_biased_history: bool,
 }
 /// Outcomes, answered one by one in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1494,6 +1501,9 @@ pub struct RecentHistory {
     /// What no PeriodHistory contains yet. Feature level 5.
     #[prost(message, repeated, tag = "7")]
     pub pending: ::prost::alloc::vec::Vec<PendingDay>,
+    /// Whether all placements in the buckets had `caps_claims`, and none had `has_biased_history`. Feature level 9.
+    #[prost(bool, tag = "8")]
+    pub caps_alike: bool,
 }
 /// The latest outcomes of the placements that were made for one owner on one day. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1818,6 +1828,10 @@ pub struct Allowance {
     /// Whether that time has come. Feature level 5.
     #[prost(bool, tag = "26")]
     pub has_lapsed: bool,
+    /// Whether a measured token counts for the frequency cap as soon as it counts as a placement, whatever is reported
+    /// later. Feature level 9.
+    #[prost(bool, tag = "27")]
+    pub caps_claims: bool,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
 /// same upper 12 bits. From feature level 4 on, there are also overflow groups, whose number is 4,096 plus the upper 15

@@ -4,22 +4,25 @@ use andante_machine::mutant;
 
 use super::FrequencyLimit;
 
-/// The recent promotions of one listener, each as the key of its campaign and its time.
+/// The recent promotions of one listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History(Vec<(u64, u64)>);
-
-impl FromIterator<(u64, u64)> for History {
-    fn from_iter<I: IntoIterator<Item = (u64, u64)>>(promotions: I) -> Self {
-        let mut promotions = Vec::from_iter(promotions);
-        promotions.sort_unstable();
-        Self(promotions)
-    }
+pub struct History {
+    promotions: Vec<(u64, u64)>,
+    /// Whether the ranker keeps the unused placements that count for lift, as it keeps the hold-outs.
+    pub keeps_measured: bool,
 }
 
 impl History {
+    /// Each promotion is the key of its campaign and its time.
+    pub fn new(promotions: impl IntoIterator<Item = (u64, u64)>, keeps_measured: bool) -> Self {
+        let mut promotions = Vec::from_iter(promotions);
+        promotions.sort_unstable();
+        Self { promotions, keeps_measured }
+    }
+
     /// The promotions of one campaign, the oldest first.
     pub fn of(&self, campaign: u64) -> &[(u64, u64)] {
-        let from = &self.0[self.0.partition_point(|(key, _)| *key < campaign)..];
+        let from = &self.promotions[self.promotions.partition_point(|(key, _)| *key < campaign)..];
         // Most campaigns have no entry, and the cap keeps the others few.
         &from[..from.iter().take_while(|(key, _)| *key == campaign).count()]
     }
@@ -33,7 +36,8 @@ impl History {
 
     /// Adds a placement, so that the further tokens of the same request count it.
     pub fn add(&mut self, campaign: u64, at_ms: u64) {
-        self.0.insert(self.0.partition_point(|earlier| *earlier < (campaign, at_ms)), (campaign, at_ms));
+        self.promotions
+            .insert(self.promotions.partition_point(|earlier| *earlier < (campaign, at_ms)), (campaign, at_ms));
     }
 }
 
@@ -50,7 +54,7 @@ mod tests {
             added in (0..4u64, 0..200u64),
             (cap, window_ms, now_ms) in (1..8u32, 1..100u64, 0..200u64),
         ) {
-            let mut history: History = promotions.iter().copied().collect();
+            let mut history = History::new(promotions.iter().copied(), true);
             history.add(added.0, added.1);
             let counts = |(campaign, at_ms): &&(u64, u64)| *campaign == 2 && at_ms + window_ms > now_ms;
             let count = promotions.iter().chain([&added]).filter(counts).count() as u32;

@@ -39,7 +39,7 @@ fn carrier(tracks: &[&str], next: Option<(u64, &[&str])>) -> Spec {
 
 impl Stage {
     fn without_campaign() -> Self {
-        Self { book: Book::new(), now_ms: START_MS, archives: true, by_period: true }
+        Self { book: Book::new(), now_ms: START_MS, archives: true, by_period: true, caps_claims: false }
     }
 
     fn fence(&mut self, owner: &str, stamp: u64) -> Refusal {

@@ -7,6 +7,7 @@
 use andante_campaign::{
     book::Book,
     day::DAY_MS,
+    guardrails::{FrequencyLimit, History},
     lift::{Estimate, Lift, Method, Needed},
     proto::{CloseExpired, Command, Kind, Outcome, OutcomeStatus, Settle, command},
     traffic::HOUR_MS,
@@ -172,6 +173,140 @@ impl Visits {
             "{covered} covered, {detected} detected, {before} before"
         );
     }
+}
+
+/// Who counts a listener's placements for the frequency cap.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Counter {
+    Cluster,
+    Ranker,
+}
+
+/// Listeners who come for seven slates in a day, under a cap of 3. Half of them are held out.
+#[derive(Debug, Clone, Copy)]
+struct Returning {
+    counter: Counter,
+    /// Whether the cluster and the ranker count as feature level 9 does.
+    caps_alike: bool,
+}
+
+impl Returning {
+    const LISTENERS: u32 = 200;
+    const LIMIT: FrequencyLimit = FrequencyLimit { cap: 3, window_ms: DAY_MS };
+
+    fn stage(self) -> Stage {
+        let mut stage = Stage::with_late_window(7 * DAY_MS);
+        stage.update(&[], |spec| (spec.frequency_cap, spec.frequency_window_ms) = (Self::LIMIT.cap, DAY_MS));
+        stage.caps_claims = self.caps_alike;
+        stage
+    }
+
+    /// A visit reaches the track's position with a chance of 40 %. A held-out listener then plays it half of the time.
+    /// Returns the estimate, and the streams that the promotion has really added.
+    fn run(self, seed: u64) -> (Estimate, f64) {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut stage = self.stage();
+        let draw = |_| (rng.random(), rng.random_bool(0.5), History::default());
+        let mut listeners: Vec<(u64, bool, History)> = (0..Self::LISTENERS).map(draw).collect();
+        let has_history = self.counter == Counter::Ranker;
+        let mut added = 0.0;
+        for _ in 0..7 {
+            let mut outcomes = Vec::new();
+            for (token, (listener, hold_out, history)) in stage.grant(Self::LISTENERS).into_iter().zip(&mut listeners) {
+                let has_room = match self.counter {
+                    Counter::Cluster => stage.campaign().heard.count(*listener, stage.now_ms, Self::LIMIT) < 3,
+                    Counter::Ranker => history.room(token.campaign, Self::LIMIT, stage.now_ms) > 0,
+                };
+                if !has_room {
+                    continue;
+                }
+                let (claimed, stream) =
+                    Claims::WithShare.claim(Outcome { has_history, ..token }, *listener, *hold_out, 0.5);
+                outcomes.push(claimed);
+                let is_reached = rng.random_bool(0.4);
+                let plays_anyway = is_reached && rng.random_bool(0.5);
+                if plays_anyway || is_reached && !*hold_out {
+                    outcomes.push(stream);
+                    added += f64::from(u8::from(!plays_anyway));
+                } else if !*hold_out {
+                    outcomes.push(Outcome { kind: Kind::NotUsed.into(), ..stream });
+                }
+                if self.caps_alike || *hold_out || is_reached {
+                    history.add(token.campaign, stage.now_ms);
+                }
+            }
+            stage.settle_all(&outcomes);
+            stage.pass(2 * HOUR_MS);
+        }
+        assert_eq!(stage.history().may_bias_lift(false), !self.caps_alike);
+        (stage.history().lift().estimate().unwrap(), added)
+    }
+}
+
+#[test]
+fn a_frequency_cap_invents_no_effect_whoever_counts_for_it() {
+    for counter in [Counter::Cluster, Counter::Ranker] {
+        let [(before, _), (covered, detected)] = [false, true]
+            .map(|caps_alike| count(&Vec::from_iter((0..100).map(|seed| Returning { counter, caps_alike }.run(seed)))));
+        println!(
+            "{counter:?}: of 100 intervals, {covered} contain the truth ({before} at level 8) and {detected} are above 0"
+        );
+        assert!(covered >= 90 && before < 90, "{covered} covered, {before} before");
+    }
+}
+
+/// A radio repeats no track. Promotion puts the track into the first slate. Seven in ten listeners would have got it on
+/// one of the next three days anyway, and a held-out one gets another hold-out each day until then.
+#[test]
+fn a_play_that_only_came_sooner_is_not_counted_as_added() {
+    let run = |seed: u64| {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut stage = Returning { counter: Counter::Cluster, caps_alike: true }.stage();
+        let draw = |_| (rng.random(), rng.random_bool(0.5), rng.random_bool(0.7).then(|| rng.random_range(1..=3)));
+        let listeners: Vec<(u64, bool, Option<u32>)> = (0..400).map(draw).collect();
+        let mut first_streams = Vec::new();
+        for day in 0..=3 {
+            let mut outcomes = Vec::new();
+            for (at, (token, &(listener, hold_out, own_day))) in
+                stage.grant(400).into_iter().zip(&listeners).enumerate()
+            {
+                let (claimed, stream) = Claims::WithShare.claim(token, listener, hold_out, 0.5);
+                first_streams.extend((day == 0).then_some(stream));
+                if !hold_out && day == 0 {
+                    outcomes.extend([claimed, stream]);
+                } else if hold_out && own_day == Some(day) {
+                    outcomes.push(first_streams[at]);
+                } else if hold_out && own_day.is_none_or(|own_day| day < own_day) {
+                    outcomes.push(claimed);
+                }
+            }
+            stage.settle_all(&outcomes);
+            stage.pass(DAY_MS);
+        }
+        let added = listeners.iter().filter(|(_, hold_out, own_day)| !hold_out && own_day.is_none()).count();
+        (stage.history().lift().estimate().unwrap(), added as f64)
+    };
+    let (covered, detected) = count(&Vec::from_iter((0..100).map(run)));
+    println!("no repeats: of 100 intervals, {covered} contain the truth and {detected} are above 0");
+    assert!(covered >= 90, "{covered}");
+}
+
+#[test]
+fn one_claim_with_a_biased_history_spoils_the_lift_under_any_cap_for_good() {
+    let mut stage = Returning { counter: Counter::Ranker, caps_alike: true }.stage();
+    let [stream, _] = stage.claim_pairs(Claims::WithShare, 1)[0];
+    assert!(!stage.history().may_bias_lift(true));
+    stage.settle(vec![Outcome { kind: Kind::Claimed.into(), has_biased_history: true, ..stream }]);
+    stage.claim_pairs(Claims::WithShare, 1);
+    stage.restore_backup();
+    assert!(stage.history().may_bias_lift(false));
+
+    let mut without_cap = Stage::new(0);
+    without_cap.claim_pairs(Claims::WithShare, 1);
+    assert_eq!(
+        [false, true].map(|has_listener_cap| without_cap.history().may_bias_lift(has_listener_cap)),
+        [false, true]
+    );
 }
 
 fn contains(estimate: Estimate, truth: f64) -> bool {

@@ -34,6 +34,8 @@ pub(crate) struct Stage {
     pub(crate) archives: bool,
     /// Whether histories also count tracks and listeners by month and by week.
     pub(crate) by_period: bool,
+    /// Whether a measured token counts for the frequency cap at its claim.
+    pub(crate) caps_claims: bool,
 }
 
 pub(crate) fn spec(daily_cap_micros: u64) -> Spec {
@@ -54,8 +56,13 @@ pub(crate) fn spec(daily_cap_micros: u64) -> Spec {
 
 impl Stage {
     pub(crate) fn new(daily_cap_micros: u64) -> Self {
-        let mut stage =
-            Self { book: Book::new(), now_ms: u64::from(FIRST_DAY) * DAY_MS, archives: true, by_period: false };
+        let mut stage = Self {
+            book: Book::new(),
+            now_ms: u64::from(FIRST_DAY) * DAY_MS,
+            archives: true,
+            by_period: false,
+            caps_claims: false,
+        };
         assert_eq!(stage.create(&[], spec(daily_cap_micros)).refusal(), Refusal::Unspecified);
         stage
     }
@@ -107,8 +114,12 @@ impl Stage {
         let holder = Some(Holder::default());
         let day = Some(Day::in_utc(self.now_ms));
         let grant = Grant { campaign, incarnation, number, n, holder, issue_until_ms: self.now_ms + HOUR_MS, day };
-        let reply =
-            self.apply(command::Kind::Tick(Tick { now_ms: self.now_ms, grants: vec![grant], ..Tick::default() }));
+        let reply = self.apply(command::Kind::Tick(Tick {
+            now_ms: self.now_ms,
+            grants: vec![grant],
+            caps_claims: self.caps_claims,
+            ..Tick::default()
+        }));
         let granted = reply.grants[0].allowance.as_ref().filter(|_| reply.grants[0].status() == GrantStatus::Granted);
         let outcome = |sequence: u32| Outcome {
             campaign,

@@ -50,6 +50,20 @@ fn a_history_keeps_what_the_caps_need_and_drops_what_was_not_used() {
 }
 
 #[test]
+fn an_unused_placement_stays_if_it_counts_for_lift() {
+    for (flags, kept) in [(0, &["summer"][..]), (4, &["spring", "summer"])] {
+        let mut token = vec![3; 64];
+        token[47] = flags;
+        let mut slate = slate("spring", "summer");
+        slate.tracks[0].placement.as_mut().unwrap().token = token.clone();
+        let mut history = History::default();
+        history.record(&slate, NOW_MS).unwrap();
+        history.record_not_used(&token);
+        assert_eq!(history.to_message().campaigns, kept);
+    }
+}
+
+#[test]
 fn a_full_history_drops_its_oldest_promotions() {
     let mut history = History::default();
     for later_ms in (0..1_010).rev() {
@@ -87,7 +101,7 @@ async fn an_empty_history_is_sent_and_a_listener_history_is_not() {
     client.with_history(&History::default()).build_slate(&candidates(), 2, &nobody).await;
     client.build_slate(&candidates().with_history(&released), 2, &nobody).await;
     let sent: Vec<_> = node.seen(|seen| seen.slates.iter().map(|slate| slate.history.clone()).collect());
-    assert_eq!(sent, [Some(PromotionHistory::default()), None]);
+    assert_eq!(sent, [Some(PromotionHistory { keeps_measured: true, ..Default::default() }), None]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,7 +69,7 @@ pub fn create_offline(
         cluster_id: cluster_id_text(cluster.id),
         incarnation: cluster.incarnation,
         feature_level: cluster.feature_level,
-        begun_ms: env.clock.now_ms(),
+        begun_ms: 0,
         settings: BackupSettings::new(settings.into(), cluster.feature_level),
         blocked_tracks: blocked.map(Into::into).collect(),
         campaigns: 0,
@@ -82,6 +82,7 @@ pub fn create_offline(
         let mut machine = StoppedBook::default();
         let summary = survivors.restore(shard, &mut machine)?;
         if summary.best.is_some() {
+            manifest.begun_ms = manifest.begun_ms.max(machine.latest_ms());
             let applied = summary.applied.unwrap_or(0);
             let records = std::mem::take(&mut records);
             let entry = write(dir, shard, applied, machine, records, cluster.feature_level)?;

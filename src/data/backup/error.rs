@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use andante_base::feature::FINISH_UPGRADE;
 use andante_client::CallError;
 use andante_cluster::host::offline::OfflineError;
 
@@ -33,12 +34,9 @@ pub enum BackupError {
     /// The backup is incomplete or damaged. The list has one entry for each problem.
     #[error("the backup is incomplete or damaged:{}", Lines(.0))]
     Damaged(Vec<String>),
-    /// The backup has this feature level, which is too new for this program to change its campaigns.
-    #[error(
-        "the backup has feature level {0}, so this older program cannot pause its campaigns or hold back their money. \
-         Run the command with the program that the nodes run"
-    )]
-    Newer(u32),
+    /// The cluster has this feature level, so some of its nodes may ignore the pause of a restore. Nothing was changed.
+    #[error("the cluster has feature level {0}, which is too low for a restore by this program. {FINISH_UPGRADE}")]
+    CannotPause(u32),
     /// A file can't be read or written.
     #[error("{}: {source}", path.display())]
     Io {

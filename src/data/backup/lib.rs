@@ -47,7 +47,7 @@ pub use create::create;
 pub use create_offline::{ReadShard, create_offline};
 pub use error::BackupError;
 pub use manifest::{BackupBlock, LedgersEntry, MANIFEST, Manifest, ShardEntry};
-pub use restore::{LaterSpend, Prepared, Restored, restore};
+pub use restore::{Restored, restore};
 pub use schedule::{Schedule, ScheduleEvent, Scheduler, end_schedule};
 pub use settings::BackupSettings;
 pub use stall::create_and_report_stalls;

@@ -31,7 +31,8 @@ pub struct Manifest {
     pub incarnation: u64,
     /// Feature level that a cluster needs for a restore.
     pub feature_level: u32,
-    /// When the backup started according to the cluster's clock, in UTC milliseconds.
+    /// The last moment that the backup has, in UTC milliseconds. It is when the backup of a running cluster began, or
+    /// the time of the latest entry on a stopped node's disk. It is 0 if that disk has no entry with a time.
     pub begun_ms: u64,
     /// The cluster's settings.
     pub settings: BackupSettings,

@@ -5,7 +5,9 @@
 //! 2. [`Recovery::force_single_node`] turns the first of these nodes into a cluster of its own. Each shard is taken
 //!    from the most recent replica that is not an old copy.
 //!
-//! [`Book::hold_back`] decides which money stays reserved because the lost nodes may have spent it.
+//! If the recovery may lack writes, [`Book::hold_back`] reserves the money that the lost nodes may have spent in their last
+//! moments. The cluster also loses all its access tokens, because some may have been revoked. No data can show how long the
+//! lost nodes went on serving, so the cluster starts paused unless the operator confirms the time of the loss.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,6 +15,8 @@ use std::{
 };
 
 use andante_base::{
+    access::token_settings,
+    blocked::{PAUSE_SETTING, PAUSED},
     feature,
     settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS},
 };
@@ -40,8 +44,8 @@ pub struct Options {
     pub data_dir: PathBuf,
     /// The data directories of other stopped nodes. They are only read.
     pub others: Vec<PathBuf>,
-    /// When the lost nodes stopped serving, in UTC milliseconds. `None` means the time of the latest surviving entry.
-    pub lost_ms: Option<u64>,
+    /// Whether the data may be old copies, such as disk snapshots. Even a majority of the replicas then proves nothing.
+    pub may_be_old: bool,
     /// The node whose side of a [`Fork`] is kept.
     pub preferred: Option<u64>,
 }
@@ -83,7 +87,7 @@ pub enum RecoverError {
     /// The node is the only voter of every Raft group, and the operator did not declare its data an old copy.
     #[error(
         "node {0} does not need a recovery, because it can run without other nodes. Start it normally. If its data is \
-         an old copy, pass --lost-at with the time when the node stopped serving, so that no money is spent twice"
+         an old copy, pass --paused"
     )]
     NotNeeded(u64),
     /// Either choice loses client writes, so the operator must choose. Nothing was changed.
@@ -153,8 +157,8 @@ pub struct Report {
     pub removed: BTreeSet<u64>,
     /// The time of the latest surviving entry, in UTC milliseconds.
     pub latest_ms: u64,
-    /// The time at which the lost nodes are assumed to have stopped serving, in UTC milliseconds.
-    pub lost_ms: u64,
+    /// Whether acknowledged writes may be missing. All access tokens are then revoked.
+    pub may_lack_writes: bool,
     /// The replicas of the directory, which holds the nodes, settings, access tokens and keys.
     pub directory: SurvivingReplicas,
     /// One entry for each shard.
@@ -186,7 +190,7 @@ impl Recovery {
     /// # Errors
     /// See [`RecoverError`].
     pub fn inspect(env: &Env, options: Options, progress: impl Fn()) -> Result<Self, RecoverError> {
-        let Options { data_dir, others, lost_ms, preferred } = options;
+        let Options { data_dir, others, may_be_old, preferred } = options;
         let dirs: Vec<PathBuf> = [vec![data_dir.clone()], others].concat();
         let survivors = Survivors::open(env, &data_dir, &dirs, ReplayLimit::End, preferred)?;
         let node_id = survivors.node_id();
@@ -210,20 +214,28 @@ impl Recovery {
             progress();
         }
         let latest_ms = found.iter().map(|(.., machine)| machine.latest_ms()).max().unwrap_or(0);
-        let lost_ms = lost_ms.unwrap_or(0).max(latest_ms);
         let is_only_voter = |summary: &ReplicaSummary| summary.voters.iter().eq([&node_id]) && summary.is_complete;
         let mut summaries = found.iter().map(|(_, summary, _)| summary);
         let can_run_alone = is_only_voter(survivors.directory_summary()) && summaries.all(is_only_voter);
-        if can_run_alone && lost_ms == latest_ms {
+        if can_run_alone && !may_be_old {
             return Err(RecoverError::NotNeeded(node_id));
         }
+
+        let is_old_copy =
+            |summary: &ReplicaSummary| summary.best.is_some_and(|best| summary.old_copies.contains(&best));
+        let is_whole = found
+            .iter()
+            .map(|(_, summary, _)| summary)
+            .chain([survivors.directory_summary()])
+            .all(|summary| summary.is_complete && !is_old_copy(summary));
+        let may_lack_writes = may_be_old || !forks.is_empty() || !is_whole;
 
         let mut report = Report {
             cluster_id: directory.cluster.as_ref().map_or(String::new(), |cluster| cluster_id_text(cluster.id)),
             node_id,
             removed: directory.nodes.keys().copied().filter(|node| *node != node_id).collect(),
             latest_ms,
-            lost_ms,
+            may_lack_writes,
             directory: survivors.directory_summary().into(),
             shards: Vec::new(),
             forks,
@@ -231,16 +243,15 @@ impl Recovery {
         };
         let mut books = BTreeMap::new();
         let has_journal = feature::level(directory) >= feature::JOURNAL;
-        let until_ms = env.clock.now_ms().max(lost_ms);
+        let until_ms = env.clock.now_ms().max(latest_ms);
         for (shard, summary, machine) in found {
             let uncommitted_feed_rows = machine.feed_rows_after(summary.committed);
             let followed_until_ms = machine.latest_ms();
             let StoppedBook { book, .. } = machine;
-            let is_old_copy = summary.best.is_some_and(|best| summary.old_copies.contains(&best));
             let is_forked = report.forks.iter().any(|fork| fork.shard == shard.0);
             let loss = Loss {
-                is_complete: summary.is_complete,
-                served_longer: lost_ms > latest_ms || is_old_copy || is_forked,
+                is_complete: summary.is_complete && !may_be_old,
+                served_longer: is_old_copy(&summary) || is_forked,
                 overdue_before_ms: latest_ms.saturating_sub(CLOSE_DELAY_MAX_MS),
                 // The time at which a fork began is not known.
                 lost_ms: has_journal.then_some((if is_forked { 0 } else { followed_until_ms }, until_ms)),
@@ -271,17 +282,25 @@ impl Recovery {
     }
 
     /// Turns the node into a cluster of its own, and saves the report as `recovered.json` in its data directory.
-    /// Returns the folder that holds the node's previous data. The call blocks.
+    /// `is_current` says that the operator has confirmed [`Report::latest_ms`] as the time of the loss, so that the
+    /// cluster needs no pause. Returns the folder that holds the node's previous data. The call blocks.
     ///
     /// # Errors
     /// See [`RecoverError`].
-    pub fn force_single_node(self) -> Result<PathBuf, RecoverError> {
+    pub fn force_single_node(self, is_current: bool) -> Result<PathBuf, RecoverError> {
         let Self { survivors, mut books, report } = self;
+        let mut settings = BTreeMap::new();
+        if report.may_lack_writes {
+            settings.extend(token_settings().map(|name| (name, None)));
+        }
+        if report.may_lack_writes && !is_current {
+            settings.insert(PAUSE_SETTING.to_owned(), Some(PAUSED.to_vec()));
+        }
         let report = serde_json::to_vec_pretty(&report).expect("a report is JSON");
         // Each book is dropped as soon as it is written, to save memory.
         let records = |shard: ShardId| -> Vec<Record> {
             books.remove(&shard).map(|book| book.snapshot().collect()).unwrap_or_default()
         };
-        Ok(survivors.force_single_node(records, &report)?)
+        Ok(survivors.force_single_node(records, settings, &report)?)
     }
 }

@@ -22,8 +22,13 @@ pub(crate) struct StoppedBook {
 impl StoppedBook {
     /// Returns the latest time at which the shard is known to have been active, according to its leaders' clocks.
     pub(crate) fn latest_ms(&self) -> u64 {
-        let granted = self.book.campaigns().flat_map(|campaign| campaign.open.values().map(|open| open.granted_ms));
-        granted.chain([self.latest_command_ms, self.book.shard_time_ms()]).max().unwrap_or(0)
+        // The commands that the saved records already contain are not replayed, so the records must tell their times.
+        let mut latest_ms = self.latest_command_ms.max(self.book.shard_time_ms());
+        for campaign in self.book.campaigns() {
+            let granted = campaign.open.values().chain(campaign.closed.values()).map(|allowance| allowance.granted_ms);
+            latest_ms = granted.fold(latest_ms.max(campaign.updated_ms), u64::max);
+        }
+        latest_ms
     }
 
     /// Returns how many rows the commands after this log index have added to the feed.
@@ -67,37 +72,35 @@ impl Machine for StoppedBook {
 /// Says whether a client asked for an encoded command, and when.
 pub(crate) fn describe(command: &[u8]) -> CommandInfo {
     let Ok(command) = Command::decode(command) else { return CommandInfo::default() };
-    let client_ms = match &command.kind {
-        None
-        | Some(
+    let is_own = matches!(
+        command.kind,
+        None | Some(
             Kind::Tick(_)
-            | Kind::CloseExpired(_)
-            | Kind::SetShardTime(_)
-            | Kind::Recall(_)
-            | Kind::Fence(_)
-            | Kind::SetBars(_),
-        ) => {
-            return CommandInfo { is_client_write: false, proposed_ms: time_of(&command) };
-        }
+                | Kind::CloseExpired(_)
+                | Kind::SetShardTime(_)
+                | Kind::Recall(_)
+                | Kind::Fence(_)
+                | Kind::SetBars(_),
+        )
+    );
+    CommandInfo { is_client_write: !is_own, proposed_ms: time_of(&command) }
+}
+
+/// Returns when a command was proposed, or 0 if it does not say.
+fn time_of(command: &Command) -> u64 {
+    match &command.kind {
+        Some(Kind::Tick(tick)) => tick.now_ms,
         Some(Kind::Settle(settle)) => settle.now_ms,
+        Some(Kind::CloseExpired(close)) => close.now_ms,
         Some(Kind::Adjust(adjustment)) => adjustment.at_ms,
+        Some(Kind::Account(change)) => change.now_ms,
+        Some(Kind::Register(change)) => change.now_ms,
         Some(Kind::Owner(OwnerCommand { command: Some(command), .. })) => match command {
             owner_command::Command::Create(create) => create.now_ms,
             owner_command::Command::Update(update) => update.now_ms,
             owner_command::Command::SetState(set) => set.now_ms,
             owner_command::Command::Delete(delete) => delete.now_ms,
         },
-        Some(_) => 0,
-    };
-    CommandInfo { is_client_write: true, proposed_ms: client_ms }
-}
-
-/// Returns the proposal time of the commands that an active shard applies regularly, and 0 for all others.
-fn time_of(command: &Command) -> u64 {
-    match &command.kind {
-        Some(Kind::Tick(tick)) => tick.now_ms,
-        Some(Kind::Settle(settle)) => settle.now_ms,
-        Some(Kind::CloseExpired(close)) => close.now_ms,
         _ => 0,
     }
 }

@@ -24,7 +24,7 @@ use andante_campaign::{
         attention::{can_judge, is_short},
         projection::{Basis, Delivery},
     },
-    forecast::Interval,
+    forecast::{Interval, Outlook},
     goal::Goal,
     pacing::Settings,
 };
@@ -67,7 +67,7 @@ pub(super) enum Trouble {
     /// Its daily cap allows this share of its budget.
     LowCap(f64),
     /// This revision of it was projected to fall short, with this forecast of its plays in each millisecond.
-    Short(u64, Option<Interval>),
+    Short(u64, Option<Outlook>),
 }
 
 /// The flagged campaigns of the shards that this node leads, by their [`id`].
@@ -128,8 +128,9 @@ fn may_fall_short(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> bool 
     }
 }
 
-fn scaled(plays: Interval, factor: f64) -> Interval {
-    Interval { low: plays.low * factor, expected: plays.expected * factor, high: plays.high * factor }
+fn scaled(outlook: Outlook, factor: f64) -> Outlook {
+    let Interval { low, expected, high } = outlook.plays;
+    Outlook { plays: Interval { low: low * factor, expected: expected * factor, high: high * factor }, ..outlook }
 }
 
 /// The share of its budget that a campaign is projected to deliver, with the basis of that, if it falls short. The outer
@@ -137,7 +138,7 @@ fn scaled(plays: Interval, factor: f64) -> Interval {
 fn shortfall(
     campaign: &CampaignState,
     delivery: &Delivery,
-    offered_per_ms: Option<Interval>,
+    offered_per_ms: Option<Outlook>,
     was_short: bool,
 ) -> Option<Option<(f64, Basis)>> {
     let (at_end, basis) = delivery.project(offered_per_ms.map(|plays| scaled(plays, delivery.left_ms)))?;

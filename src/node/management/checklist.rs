@@ -52,6 +52,9 @@ impl Diagnoses {
     /// Checks whether blocks, bars or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
     pub fn check_blocks(&self, spec: &Spec, bars: &[Bar], is_operator: bool) -> v1::DeliveryCheck {
         let blocked = &self.blocked;
+        if blocked.is_paused() {
+            return checks::of_cluster_pause();
+        }
         let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
         let check =
             checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator);
@@ -70,7 +73,7 @@ impl Diagnoses {
         let name = campaign.spec.as_ref().map_or("", |spec| &spec.name);
         self.refresh_status(name, deadline).await;
         let Some((mut checklist, delivery)) = self.checklist_of_leader(name, deadline).await? else { return Ok(None) };
-        if let Some(delivery) = delivery.filter(Delivery::needs_forecast) {
+        if let Some(delivery) = delivery.filter(|delivery| !delivery.is_stopped) {
             // The checklist must not fail or be late for the sake of the forecast.
             let until = part_of(deadline).min(Instant::now() + FORECAST_WAIT);
             let offered =

@@ -8,7 +8,7 @@ use std::{
 use andante_actor::cell::Cell;
 use andante_base::{blocked::Blocked, feature, owners, settings::SettingsInForce, work::checkpoint};
 use andante_campaign::{
-    forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Interval, Market, Question, market_code, predict},
+    forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Market, Outlook, Question, market_code, predict},
     goal::GoalKind,
     limits::TRACKS_MAX,
     pacing::uses_of_credit,
@@ -123,11 +123,7 @@ pub struct Forecasts {
 impl Forecasts {
     /// The further plays that each of these campaigns could get if its budget had no end. An entry is `None` with too
     /// little traffic. All are if more than a tenth of the nodes do not answer.
-    pub(super) async fn outlooks(
-        &self,
-        campaigns: &[Arc<proto::Campaign>],
-        deadline: Instant,
-    ) -> Vec<Option<Interval>> {
+    pub(super) async fn outlooks(&self, campaigns: &[Arc<proto::Campaign>], deadline: Instant) -> Vec<Option<Outlook>> {
         let mut asked = Vec::new();
         for campaign in campaigns {
             checkpoint().await;
@@ -140,7 +136,7 @@ impl Forecasts {
         let forecast = Box::pin(self.forecast(inquiry, part_of(deadline))).await.ok();
         let members = self.topology.host.directory().borrow().members().count();
         match forecast.filter(|forecast| forecast.basis.missing_nodes.len() * 10 <= members) {
-            Some(forecast) => forecast.answer.predictions.iter().map(|prediction| prediction.supply).collect(),
+            Some(forecast) => forecast.answer.predictions.iter().map(|prediction| prediction.outlook()).collect(),
             None => vec![None; campaigns.len()],
         }
     }
@@ -156,7 +152,9 @@ impl Forecasts {
             let track = track_key(id);
             !excluded.contains(id)
                 && !for_all.contains(&track)
-                && !of_owners.as_deref().is_some_and(|blocks| blocks.concern(track) && blocks.stops(&spec.owner, track))
+                && !of_owners
+                    .as_deref()
+                    .is_some_and(|blocks| blocks.concern(track) && blocks.excludes(&spec.owner, track))
         };
         let ledger = booked.map(|booked| (booked.settled_micros, booked.counters.unwrap_or_default()));
         let mut campaign = Campaign::new(spec, ledger.unwrap_or_default(), allowed, self.week(&spec.markets), now_ms);

@@ -109,8 +109,12 @@ impl Management {
             forecasts: forecasts.clone(),
         });
         let carriers = Arc::new(Carriers { topology: topology.clone(), shards: shards.clone() });
-        let reports =
-            Arc::new(Reports { topology: topology.clone(), shards: shards.clone(), register: register.clone() });
+        let reports = Arc::new(Reports {
+            topology: topology.clone(),
+            shards: shards.clone(),
+            register: register.clone(),
+            cluster_settings: cluster_settings.clone(),
+        });
         let feed =
             Arc::new(Feed { topology: topology.clone(), shards: shards.clone(), decision_log: decision_log.clone() });
         let backups =

@@ -11,7 +11,7 @@ use andante_campaign::{
         NO_TRAFFIC_MS,
         projection::{Basis, Delivery, Observed, Unreported},
     },
-    forecast::Interval,
+    forecast::{Interval, Outlook},
     history::Dimension,
     pacing::Settings,
     proto::{self, Change, FieldChange},
@@ -150,7 +150,7 @@ impl Diagnoses {
         &self,
         campaigns: &[Arc<proto::Campaign>],
         deadline: Instant,
-    ) -> Vec<Option<Interval>> {
+    ) -> Vec<Option<Outlook>> {
         if campaigns.is_empty() {
             return Vec::new();
         }
@@ -178,7 +178,7 @@ pub(super) fn add_projection(
     checklist: &mut v1::ExplainCampaignResponse,
     campaign: &proto::Campaign,
     delivery: Delivery,
-    offered: Option<Interval>,
+    offered: Option<Outlook>,
 ) {
     let price_micros = campaign.spec.as_ref().map_or(1, |spec| spec.price_micros.max(1));
     let settled_micros = checklist.settled_micros;

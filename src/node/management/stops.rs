@@ -1,5 +1,5 @@
-//! Gives carriers their *stops*, which say what a suspension, a block or the lack of a limit on listener cost keeps them
-//! from promoting. The export of opt-ins follows them.
+//! Gives carriers their *stops*, which say what the cluster's pause, a suspension, a block or the lack of a limit on
+//! listener cost keeps them from promoting. The export of opt-ins follows them.
 //!
 //! A leader compares a carrier with the directory when either has changed, and when it begins to lead.
 
@@ -58,7 +58,7 @@ impl Causes {
 
     fn stops_of(&self, spec: &Spec) -> Stops {
         let of_owners = self.of_owners.as_deref();
-        if of_owners.is_some_and(|blocks| blocks.is_suspended(&spec.owner))
+        if of_owners.is_some_and(|blocks| blocks.is_paused || blocks.is_suspended(&spec.owner))
             || why_unlimited(spec, &self.settings).is_some()
         {
             return Stops { all: true, tracks: Vec::new() };

@@ -17,6 +17,8 @@ pub const ENDED: &str = "Create a new campaign.";
 pub const DELETING: &str = "Create a new campaign when this one is gone.";
 /// The advice for a campaign whose flight is over.
 pub const FINISHED: &str = "Set a later end to spend the rest.";
+/// The advice during the pause of a restored or recovered cluster.
+pub const CLUSTER_PAUSED: &str = "Ask the operator to resume the cluster.";
 /// The advice for a campaign whose owner is suspended.
 pub const SUSPENDED: &str = "Ask the operator to reinstate the owner.";
 /// The advice for tracks that the owner's terms forbid.

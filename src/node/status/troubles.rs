@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use andante_base::finding::Kind;
+use andante_base::{blocked, finding::Kind};
 use andante_cluster::{NodeId, ShardId, host::withheld_level};
 
 use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network, why_unfit};
@@ -112,13 +112,23 @@ impl Shown<'_> {
 
     /// What threatens promotion or billing although the cluster itself may be healthy.
     pub(super) fn warnings(&self) -> Vec<Remark> {
-        let mut warnings = Vec::from_iter(self.unverified_time());
+        let mut warnings = Vec::from_iter(self.pause().into_iter().chain(self.unverified_time()));
         for finding in self.seen.conditions.values().flat_map(|condition| &condition.findings) {
             if warnings.iter().all(|known| known.text != finding.text) {
                 warnings.push(finding.clone().into());
             }
         }
         warnings
+    }
+
+    fn pause(&self) -> Option<Remark> {
+        // An unfinished restore has its own finding.
+        if !blocked::is_paused(self.seen.directory) || self.seen.is_restoring() {
+            return None;
+        }
+        let text = "nothing is promoted, because the cluster may lack writes after a restore or a recovery. Repeat the \
+                    lost changes, and then resume it";
+        Some(Kind::ClusterPaused.remark(text, "andante cluster resume"))
     }
 
     fn full_ports(&self) -> impl Iterator<Item = Remark> {

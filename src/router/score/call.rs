@@ -275,7 +275,7 @@ mod tests {
             |(model, candidates, history, (is_packed, hold_ms, offers))| {
                 let history = history.map(|entries| {
                     let (campaigns, times_ms) = entries.into_iter().map(|(name, ms)| (name.to_string(), ms)).unzip();
-                    v1::PromotionHistory { campaigns, times_ms }
+                    v1::PromotionHistory { campaigns, times_ms, keeps_measured: hold_ms % 2 == 0 }
                 });
                 let slate_length = hold_ms as u32;
                 let cutoff = (hold_ms % 3) as f64;

@@ -7,11 +7,12 @@ use std::ops::Range;
 use andante_api::v1;
 use prost::encoding::decode_varint;
 
-use super::wire::{DELIMITED, delimited, key};
+use super::wire::{DELIMITED, VARINT, delimited, key};
 
 /// The fields of `PromotionHistory`.
 const CAMPAIGNS: u8 = key(1, DELIMITED);
 const TIMES_MS: u8 = key(2, DELIMITED);
+const KEEPS_MEASURED: u8 = key(3, VARINT);
 /// Few promotions take fewer bytes than this on the wire.
 const PROMOTION_BYTES: usize = 16;
 
@@ -23,6 +24,8 @@ pub struct GivenHistory {
     places: Vec<Range<usize>>,
     /// The time of each promotion.
     pub times_ms: Vec<u64>,
+    /// See `PromotionHistory`.
+    pub keeps_measured: bool,
 }
 
 impl GivenHistory {
@@ -46,7 +49,8 @@ impl GivenHistory {
         }
         // Every valid name is ASCII.
         let names = String::from_utf8(names).ok().filter(|names| names.is_ascii())?;
-        message.is_empty().then_some(Self { names, places, times_ms })
+        let keeps_measured = message == [KEEPS_MEASURED, 1];
+        (keeps_measured || message.is_empty()).then_some(Self { names, places, times_ms, keeps_measured })
     }
 
     /// The campaign of each promotion.
@@ -57,7 +61,8 @@ impl GivenHistory {
 
 impl From<&v1::PromotionHistory> for GivenHistory {
     fn from(history: &v1::PromotionHistory) -> Self {
-        let mut given = Self { times_ms: history.times_ms.clone(), ..Self::default() };
+        let mut given =
+            Self { times_ms: history.times_ms.clone(), keeps_measured: history.keeps_measured, ..Self::default() };
         for name in &history.campaigns {
             given.places.push(given.names.len()..given.names.len() + name.len());
             given.names.push_str(name);

@@ -31,10 +31,10 @@ impl Router {
     pub async fn build_slate(
         &self,
         call: &SlateCall,
-        permit: Counted<'_>,
+        permit: Option<Counted<'_>>,
         deadline: Instant,
     ) -> v1::BuildSlateResponse {
-        self.run_score(&call.score, Some(call), Some(permit), deadline).await
+        self.run_score(&call.score, Some(call), permit, deadline).await
     }
 
     async fn run_score<R: Reply>(
@@ -57,7 +57,10 @@ impl Router {
                 }
             }
         }
-        let history = call.history.as_ref().and_then(|given| self.history_of(given.campaigns(), &given.times_ms));
+        let history = call
+            .history
+            .as_ref()
+            .and_then(|given| self.history_of(given.campaigns(), &given.times_ms, given.keeps_measured));
         let part = match self.score_locally(Asked { call, slate, surface, history: history.as_ref() }, deadline) {
             LocalScore::Complete(reply) => return reply,
             LocalScore::Partial(part) => part,

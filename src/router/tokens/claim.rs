@@ -70,8 +70,9 @@ impl Router {
         let measures_lift = hold_out || request.measures_lift || hold_out_share > 0.0;
         let options = ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, for_peer: false };
         let given = request.history.as_ref();
-        let history =
-            given.and_then(|given| self.history_of(given.campaigns.iter().map(String::as_str), &given.times_ms));
+        let history = given.and_then(|given| {
+            self.history_of(given.campaigns.iter().map(String::as_str), &given.times_ms, given.keeps_measured)
+        });
         let mut claim = Claim { options, history, signed: &request.quotes };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
@@ -262,6 +263,8 @@ impl Router {
                 hold_out: options.hold_out,
                 measured: true,
                 has_history: query.history.is_some(),
+                has_biased_history: self.feature_level() >= feature::CAPPED_CLAIMS
+                    && query.history.is_some_and(|history| !history.keeps_measured),
                 measures_late: method.measures_late(),
                 hold_out_ppm: method.hold_out_ppm(),
                 track: track & TRACK_MASK,

@@ -9,9 +9,14 @@ use crate::{peer::v1 as peer, router::Router};
 
 impl Router {
     /// The history in which a valid request's frequency caps are counted. Older programs would not understand its tokens.
-    pub(crate) fn history_of<'a>(&self, campaigns: impl Iterator<Item = &'a str>, times_ms: &[u64]) -> Option<History> {
+    pub(crate) fn history_of<'a>(
+        &self,
+        campaigns: impl Iterator<Item = &'a str>,
+        times_ms: &[u64],
+        keeps_measured: bool,
+    ) -> Option<History> {
         let promotions = campaigns.map(campaign_key).zip(times_ms.iter().copied());
-        (self.feature_level() >= feature::LISTENER_HISTORY).then(|| promotions.collect())
+        (self.feature_level() >= feature::LISTENER_HISTORY).then(|| History::new(promotions, keeps_measured))
     }
 }
 
@@ -19,11 +24,11 @@ impl Router {
 pub(crate) fn history_for_peer(history: &History, campaigns: impl Iterator<Item = u64>) -> peer::History {
     let promotions = BTreeSet::from_iter(campaigns).into_iter().flat_map(|campaign| history.of(campaign));
     let (campaigns, times_ms) = promotions.copied().unzip();
-    peer::History { campaigns, times_ms }
+    peer::History { campaigns, times_ms, keeps_measured: history.keeps_measured }
 }
 
 /// The history in another node's request.
 pub(super) fn history_from_peer(request: &peer::TakeRequest) -> Option<History> {
-    let peer::History { campaigns, times_ms } = request.history.as_ref()?;
-    Some(campaigns.iter().copied().zip(times_ms.iter().copied()).collect())
+    let peer::History { campaigns, times_ms, keeps_measured } = request.history.as_ref()?;
+    Some(History::new(campaigns.iter().copied().zip(times_ms.iter().copied()), *keeps_measured))
 }

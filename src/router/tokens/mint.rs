@@ -40,7 +40,11 @@ impl Router {
     /// Mints the token of a take. `origin` has the surface, the arm, the track and the hold-out flag. `hold_ms` is the
     /// request's own hold time, or 0.
     pub(crate) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
-        let expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
+        let mut expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
+        // A held-out listener who gets the track days later shows that the promotion would only have brought it sooner.
+        if origin.hold_out && origin.method.measures_late() && hold_ms == 0 {
+            expires_ms += cell.view().settings.late_window_ms;
+        }
         // Version 1 has no hold-out flag, so a hold-out gets at least version 2. That is safe, because a hold-out comes
         // from a claim, and claims exist only in a cluster whose nodes can all read version 2.
         let level = self.feature_level();

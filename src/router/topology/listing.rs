@@ -24,6 +24,7 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
         opt_in: settings.goal == GoalKind::OptIn,
         frequency_cap: settings.frequency.cap,
         frequency_window_ms: settings.frequency.window_ms,
+        late_window_ms: settings.late_window_ms,
         active: settings.active,
         owner: settings.owner.to_string(),
         revision: settings.revision,
@@ -58,6 +59,7 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
         goal: GoalKind::from_flags(campaign.counts_plays, campaign.opt_in),
         relative_floor: campaign.relative_floor,
         frequency: FrequencyLimit { cap: campaign.frequency_cap, window_ms: campaign.frequency_window_ms },
+        late_window_ms: campaign.late_window_ms,
         active: campaign.active,
     };
     let weights = from_wire(campaign.weights.unwrap_or_default());

@@ -34,7 +34,7 @@ use andante_campaign::{
         schedule::{CALL_EVERY_MS, Moment},
     },
     explain::{Losses, projection::Delivery},
-    forecast::Interval,
+    forecast::{Interval, Outlook},
     proto::{CloseExpired, Command, Create, Holder, Outcome, Spec, Tick, Update, command},
     token::TRACK_MASK,
     traffic::Shape,
@@ -216,7 +216,7 @@ impl Cluster {
             is_limited: diagnosis.first().is_some(),
             ..Delivery::default()
         };
-        let offered = Interval { low: most, expected: most, high: most };
+        let offered = Outlook { plays: Interval { low: most, expected: most, high: most }, is_capped: false };
         let (plays, _) = delivery.project(Some(offered)).expect("there is a forecast");
         plays
     }
@@ -407,6 +407,7 @@ impl Cluster {
             follows_late_reports: true,
             allows_many_holders: true,
             ends_late_reserves: true,
+            caps_claims: true,
             ahead_ms: GRANT_AHEAD_MS,
             ..Tick::default()
         };

@@ -10,6 +10,8 @@ pub const HOW_TO_START: &str = "To measure lift, ask the ranker's team to hold o
 const NO_STREAMS: &str = "No stream has been counted in either group. If the plays are reported hours later, give the \
                           campaign a late window. Without one, late reports are ignored.";
 const TOO_FEW_LISTENERS: &str = "A campaign counts only once it has several promoted and several held-out listeners.";
+const BIASED: &str = "Held-out listeners may have reached a frequency cap sooner than the others, which inflates the lift. \
+                      That happened before version 0.9, and still does if the ranker's client library is older.";
 /// From this many promoted placements on, a lack of streams is unlikely to be chance.
 const NO_STREAMS_FROM: u64 = 100;
 
@@ -27,6 +29,10 @@ pub struct Account {
 impl Account {
     /// Puts an estimate into words. `subject` names what was measured.
     pub fn new(lift: &GetLiftResponse, subject: &str) -> Self {
+        if lift.campaigns + lift.campaigns_left_out == 0 && lift.campaigns_biased > 0 {
+            let findings = vec![format!("The lift of {subject} is unknown."), BIASED.to_owned()];
+            return Self { findings, groups: Vec::new(), remarks: Vec::new() };
+        }
         if lift.campaigns + lift.campaigns_left_out == 0 {
             let unknown = format!("The lift of {subject} is unknown, because no placement has been measured.");
             return Self { findings: vec![unknown], groups: Vec::new(), remarks: vec![HOW_TO_START.to_owned()] };
@@ -42,7 +48,12 @@ impl Account {
             let group = group.unwrap_or_default();
             (name, group, percent::<1>(group.streams as f64 / group.placements.max(1) as f64))
         });
-        Self { findings, groups: groups.into(), remarks: remarks(lift) }
+        let mut remarks = remarks(lift);
+        if lift.campaigns_biased > 0 {
+            remarks
+                .push(format!("The figures leave out {}. {BIASED}", counted(lift.campaigns_biased, "capped campaign")));
+        }
+        Self { findings, groups: groups.into(), remarks }
     }
 }
 

@@ -54,7 +54,7 @@ fn with_histories(mix: &Mix) -> Arc<[ScoreRequest]> {
     let time_ms = SystemClock::default().now_ms() - HOUR_MS;
     let with_history = |(number, request): (usize, &ScoreRequest)| {
         let campaigns = (0..HISTORY_ENTRIES).map(|at| names[(number + 7 * at) % names.len()].clone()).collect();
-        let history = PromotionHistory { campaigns, times_ms: vec![time_ms; HISTORY_ENTRIES] };
+        let history = PromotionHistory { campaigns, times_ms: vec![time_ms; HISTORY_ENTRIES], keeps_measured: true };
         ScoreRequest { history: Some(history), ..request.clone() }
     };
     requests(mix).iter().enumerate().map(with_history).collect()

@@ -166,7 +166,9 @@ pub(crate) async fn restore(cluster: &Cluster, templates: &[CampaignBackup], siz
     };
     let sent = stream::iter((0..size).step_by(RESTORED_AT_ONCE)).map(send).buffer_unordered(4);
     let digest: LedgersDigest = sent.try_collect::<Vec<_>>().await?.into_iter().sum();
-    Ok(client.finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().into() }).await?)
+    client.finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().into() }).await?;
+    client.resume_cluster().await?;
+    Ok(())
 }
 
 async fn until(is_so: impl Fn() -> bool) -> anyhow::Result<()> {

@@ -215,6 +215,7 @@ fn play(seed: u64) {
     }
     history.plays.exits(0, &format!("backup restore {}", lost.path("saved").display()));
     history.repeat_what_was_lost(&lost, &duckdb);
+    history.plays.exits(0, "cluster resume");
     history.audit(&duckdb);
     history.go_to(6, faketime.trim());
     history.book_entries();

@@ -47,7 +47,7 @@ fn plays_count_once_after_a_recovery_whether_or_not_they_are_reported_again() {
 
     plays.cluster.kill(0);
     copy_dir(&old_copy, &data);
-    let recover = ["cluster", "recover", "--yes", "--lost-at", "now", "--data-dir"];
+    let recover = ["cluster", "recover", "--yes", "--paused", "--data-dir"];
     plays.cluster.command(0, &[&recover[..], &[data.to_str().expect("text")]].concat());
     plays.cluster.restart(0);
     // The first check finds campaigns whose latest rows are cancelling ones.

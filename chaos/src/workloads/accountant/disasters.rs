@@ -1,7 +1,7 @@
 //! Loses the cluster together with its latest payment, and brings it back from a backup or from one node's disks.
 
 use andante_api::v1;
-use andante_backup::LaterSpend;
+use andante_base::finding::Kind;
 use andante_campaign::backup::LedgersDigest;
 
 use super::{Accountant, books::UNIT_MICROS};
@@ -10,10 +10,6 @@ use crate::{
     workloads::caller::{Checked, equal},
     world::desk::Order,
 };
-
-/// How the cluster comes back. `None` stands for a forced recovery.
-const WAYS: [Option<LaterSpend>; 4] =
-    [None, Some(LaterSpend::Ignored), Some(LaterSpend::HeldBack), Some(LaterSpend::Paused)];
 
 /// A backup in memory. The product's own functions for backups need files and threads.
 struct Backup {
@@ -24,18 +20,17 @@ struct Backup {
 impl Accountant<'_> {
     pub(super) async fn suffer_disaster(&mut self) -> Checked {
         let client = self.client;
+        let before = self.earlier.iter().filter(|visit| visit.had_disaster).count() as u64;
         // The first node has all shards only in a cluster of three.
-        let ways = if client.plan.nodes == 3 { &WAYS[..] } else { &WAYS[1..] };
-        let before = self.earlier.iter().filter(|visit| visit.had_disaster).count();
-        let way = ways[((client.plan.seed % 12) as usize + before) % ways.len()];
+        let recovers = client.plan.nodes == 3 && (client.plan.seed % 4 + before).is_multiple_of(4);
         self.visit.had_disaster = true;
         let reference = self.new_name("lost");
         let paid_ms;
-        if let Some(later_spend) = way {
+        if !recovers {
             let backup = self.back_up().await?;
             paid_ms = self.pay_in_vain(&reference).await?;
             client.desk.order(Order::FormNewCluster).await;
-            self.restore(backup, later_spend).await?;
+            self.restore(backup).await?;
             self.lose_late_plays().await?;
             client.witness.markers.hit("accounts-restored");
         } else {
@@ -44,6 +39,13 @@ impl Accountant<'_> {
             client.desk.order(Order::RecoverFirstNode).await;
             client.witness.markers.hit("accounts-recovered");
         }
+        let notes = self.caller.get(&v1::GetClusterStatusRequest::default()).await?.notes;
+        equal(
+            "whether the cluster is paused",
+            &notes.iter().any(|note| note.kind == Kind::ClusterPaused.name()),
+            &true,
+        )?;
+        self.caller.get(&v1::ResumeClusterRequest {}).await?;
         let journal = self.read_journal(0).await?;
         equal(
             "whether the lost payment is in the journal",
@@ -85,12 +87,11 @@ impl Accountant<'_> {
         Ok(Backup { begin, shards })
     }
 
-    async fn restore(&self, Backup { begin, shards }: Backup, later_spend: LaterSpend) -> Checked {
+    async fn restore(&self, Backup { begin, shards }: Backup) -> Checked {
         self.caller.get(&begin).await?;
         let mut digest = LedgersDigest::default();
         let empty = v1::RestoreCampaignsRequest { backup_id: begin.backup_id.clone(), ..Default::default() };
         for v1::ReadShardResponse { campaigns, final_ledgers, .. } in shards {
-            let campaigns = later_spend.apply(campaigns, begin.backup_ms, begin.feature_level)?.campaigns;
             digest = digest + campaigns.iter().map(|campaign| LedgersDigest::of(campaign)).sum();
             self.caller.get(&v1::RestoreCampaignsRequest { campaigns, ..empty.clone() }).await?;
             self.caller.get(&v1::RestoreCampaignsRequest { final_ledgers, ..empty.clone() }).await?;

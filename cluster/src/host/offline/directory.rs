@@ -87,16 +87,19 @@ pub(super) fn last_removed(last_node_id: NodeId) -> NodeId {
     ((last_node_id + last_node_id / 4) / NODE_IDS + 1) * NODE_IDS
 }
 
-/// Stores the latest of these recoveries among the directory's records, which stay in the order of their keys.
+/// Stores the latest of these recoveries among the directory's records.
 pub(super) fn remember(records: &mut Vec<Record>, mut recoveries: Vec<Recovery>) {
     recoveries.drain(..recoveries.len().saturating_sub(RECOVERIES_MAX));
-    let value = Recoveries { recoveries }.encode_to_vec().into();
-    let value = SettingRecord { name: RECOVERIES.to_owned(), value, revision: SKIPPED }.encode_to_vec();
-    let record = Record { key: [&[SETTING], RECOVERIES.as_bytes()].concat(), value };
-    match records.binary_search_by(|other| other.key.cmp(&record.key)) {
-        Ok(at) => records[at] = record,
-        Err(at) => records.insert(at, record),
-    }
+    put_setting(records, RECOVERIES, Some(Recoveries { recoveries }.encode_to_vec()));
+}
+
+/// Replaces or removes a setting among the directory's records, which stay in the order of their keys.
+pub(super) fn put_setting(records: &mut Vec<Record>, name: &str, value: Option<Vec<u8>>) {
+    let key = [&[SETTING], name.as_bytes()].concat();
+    records.retain(|record| record.key != key);
+    let Some(value) = value else { return };
+    let value = SettingRecord { name: name.to_owned(), value: value.into(), revision: SKIPPED }.encode_to_vec();
+    records.insert(records.partition_point(|record| record.key < key), Record { key, value });
 }
 
 fn decode<M: Message + Default>(value: &[u8]) -> io::Result<M> {

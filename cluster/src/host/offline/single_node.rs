@@ -50,7 +50,8 @@ const REPORT: &str = "recovered.json";
 
 impl Survivors {
     /// Makes the first node the only member of every group. `records` returns the records of each shard in key order.
-    /// `report` is saved as `recovered.json` in the node's data directory. Returns the folder with the previous data.
+    /// `settings` replace those of the directory, where `None` removes one. `report` is saved as `recovered.json` in the
+    /// node's data directory. Returns the folder with the previous data.
     ///
     /// The node then starts as a single-node cluster that other nodes can join. Lost nodes that come back are told that
     /// they were removed.
@@ -60,6 +61,7 @@ impl Survivors {
     pub fn force_single_node(
         &self,
         mut records: impl FnMut(ShardId) -> Vec<Record>,
+        settings: BTreeMap<String, Option<Vec<u8>>>,
         report: &[u8],
     ) -> Result<PathBuf, OfflineError> {
         let node = self.node_id();
@@ -79,6 +81,9 @@ impl Survivors {
         let mut directory_records =
             directory::with_one_node(&self.directory_records, node, &first_entries).map_err(failed())?;
         directory::remember(&mut directory_records, [recoveries(&self.directory), vec![self.recovery()?]].concat());
+        for (name, value) in settings {
+            directory::put_setting(&mut directory_records, &name, value);
+        }
 
         let stores = NewStores::create(self, &new).map_err(failed())?;
         stores.write(GroupId::DIRECTORY, first(GroupId::DIRECTORY)?, &member, directory_records).map_err(failed())?;

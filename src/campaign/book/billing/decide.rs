@@ -205,10 +205,11 @@ fn play(marks: Marks, note: Note) -> Option<plays::Change> {
     }
 }
 
-/// A frequency cap counts a play at its first outcome, unless the token was not used or the ranker does the counting.
+/// A frequency cap counts a play at its first outcome, unless the token was not used, its claim has counted, or the ranker
+/// does the counting.
 fn cap_count(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Option<CapCount> {
     let is_forgotten = outcome.last && outcome.stream_ms < token.min_stream_ms && mutant!(FinishedPlayForgotten);
-    if !token.has_frequency_cap || outcome.lacks_listener() || outcome.has_history {
+    if !token.has_frequency_cap || token.is_capped_at_claim || outcome.lacks_listener() || outcome.has_history {
         None
     } else if action == Action::Release || is_forgotten {
         Some(CapCount::NotHeard)

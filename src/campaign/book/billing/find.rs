@@ -28,6 +28,8 @@ pub(super) struct Token {
     pub(super) day: u32,
     pub(super) has_late_window: bool,
     pub(super) has_frequency_cap: bool,
+    /// Whether the frequency cap counts its claim instead of its outcomes.
+    pub(super) is_capped_at_claim: bool,
     /// For a mutant: whether its allowance is unchanged since it was read from a record.
     #[cfg(andante_mutants)]
     pub(super) is_restored: bool,
@@ -126,6 +128,7 @@ impl Book {
             day: allowance.day_of(issued_ms),
             has_late_window: true,
             has_frequency_cap: FrequencyLimit::from(&*state.spec).is_set(),
+            is_capped_at_claim: false,
             #[cfg(andante_mutants)]
             is_restored: false,
             place: Place::Tail(found.into()),
@@ -181,6 +184,7 @@ fn in_allowance(allowance: &Allowance, outcome: &Outcome, billable: i32, min_str
         day: allowance.day_of(issued_ms),
         has_late_window: allowance.late_window_ms > 0,
         has_frequency_cap: false,
+        is_capped_at_claim: allowance.caps_claims && outcome.measured,
         #[cfg(andante_mutants)]
         is_restored: allowance.dirty_in == 0,
     })

@@ -2,26 +2,40 @@
 
 use std::sync::Arc;
 
-use super::find::Place;
+use super::{Rules, find::Place};
 use crate::{
-    book::{Book, history::buckets::Count},
+    book::{Book, heard::groups::FrequencyLimit, history::buckets::Count},
     proto::Outcome,
 };
 
 impl Book {
     /// Counts a token as a placement, unless that was done before. Returns whether it was counted now.
-    pub(super) fn count_placement(&mut self, outcome: &Outcome, now_ms: u64) -> bool {
-        let Outcome { number, sequence, hold_out, .. } = *outcome;
+    ///
+    /// The placement also uses up the frequency cap. Nobody reports a hold-out as unused, so the promoted listeners would
+    /// get more chances to play a track if their reports freed the cap.
+    pub(super) fn count_placement(&mut self, outcome: &Outcome, rules: &Rules<'_>) -> bool {
+        let Outcome { number, sequence, hold_out, has_biased_history, .. } = *outcome;
+        let now_ms = rules.now_ms;
         let Some(at) = self.position(outcome.campaign, outcome.incarnation) else { return false };
         let state = self.state_mut(at);
+        let has_cap = FrequencyLimit::from(&*state.spec).is_set();
         let allowance = state.open.get_mut(&number).or_else(|| state.closed.get_mut(&number));
-        let is_new =
-            allowance.is_some_and(|allowance| sequence < allowance.n && Arc::make_mut(allowance).measure(sequence));
-        if is_new {
-            self.mark_allowance(at, number);
-            self.record_lift(at, outcome, if hold_out { Count::HeldOut } else { Count::Placements }, 1, now_ms);
+        let Some(allowance) = allowance.filter(|allowance| sequence < allowance.n) else { return false };
+        let caps_claims = allowance.caps_claims;
+        let is_new = Arc::make_mut(allowance).measure(sequence);
+        // Only the claim's outcome knows of a biased history, and a report may overtake it.
+        if is_new || has_biased_history {
+            self.buckets_mut(at, now_ms).note_counting(caps_claims && !has_biased_history);
         }
-        is_new
+        if !is_new {
+            return false;
+        }
+        self.mark_allowance(at, number);
+        self.record_lift(at, outcome, if hold_out { Count::HeldOut } else { Count::Placements }, 1, now_ms);
+        if has_cap && caps_claims && !outcome.has_history {
+            self.count_for_cap(at, outcome, Some(now_ms), rules.recording);
+        }
+        true
     }
 
     /// Counts the first play of a token that is long enough, for as long as the book knows the token.

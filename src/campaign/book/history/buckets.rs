@@ -32,9 +32,21 @@ pub(crate) struct Buckets {
     pub(crate) plain: Vec<u64>,
     /// The claims that stated one.
     pub(crate) weighted: Vec<u64>,
+    /// Whether both groups have used up the caps alike, with every placement that was counted.
+    pub(crate) caps_alike: bool,
 }
 
 impl Buckets {
+    /// Whether nothing has been counted.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.plain.is_empty() && self.weighted.is_empty()
+    }
+
+    /// Notes how the caps treat a placement, before it is counted.
+    pub(crate) fn note_counting(&mut self, caps_alike: bool) {
+        self.caps_alike = caps_alike && (self.caps_alike || self.is_empty());
+    }
+
     /// Raises a count in the bucket of the outcome's listener.
     pub(crate) fn add(&mut self, outcome: &Outcome, count: Count, amount: u64) {
         let share_ppm = u64::from(outcome.hold_out_ppm.min(MILLION));

@@ -130,14 +130,16 @@ impl Recent {
             past_until_day: *past_until_day,
             buckets: buckets.plain.clone(),
             weighted_buckets: buckets.weighted.clone(),
+            caps_alike: buckets.caps_alike,
             pending: pending.to_proto(),
         }
     }
 
     pub(crate) fn from_proto(record: RecentHistory) -> Result<Self, String> {
-        let RecentHistory { rows, owners, surfaces, past_until_day, buckets, weighted_buckets, pending } = record;
+        let RecentHistory { rows, owners, surfaces, past_until_day, buckets, weighted_buckets, pending, caps_alike } =
+            record;
         let pending = Pending::from_proto(pending)?;
-        let buckets = Buckets { plain: buckets, weighted: weighted_buckets };
+        let buckets = Buckets { plain: buckets, weighted: weighted_buckets, caps_alike };
         Ok(Self { rows: Rows::decode(&rows)?, owners, surfaces, past_until_day, buckets, pending })
     }
 }

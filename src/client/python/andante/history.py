@@ -62,7 +62,7 @@ class History:
 
     def to_message(self) -> PromotionHistory:
         """Returns the promotions, for a request that you build yourself."""
-        return PromotionHistory(campaigns=self._campaigns, times_ms=self._times_ms)
+        return PromotionHistory(campaigns=self._campaigns, times_ms=self._times_ms, keeps_measured=True)
 
     def record(self, slate: Slate, now: datetime) -> None:
         """Adds the promoted tracks of a slate, and drops promotions that are older than seven days.
@@ -85,7 +85,12 @@ class History:
         self._remove(0, max(expired, len(self._times_ms) - PROMOTIONS_MAX))
 
     def record_not_used(self, placement: Placement | bytes) -> None:
-        """Removes a placement, or that of a token, when you report it with `not_used`. A repeat changes nothing."""
+        """Removes a placement, or that of a token, when you report it with `not_used`. A repeat changes nothing.
+
+        A placement that counts for lift stays, as a hold-out does, so that both groups reach the caps alike.
+        """
+        if _is_measured(token_of(placement)):
+            return
         token_hash = _token_hash(placement)
         while token_hash in self._token_hashes:
             place = self._token_hashes.index(token_hash)
@@ -233,7 +238,8 @@ def request_parts(history: History) -> tuple[Iterable[str], dict[str, Any]]:
 
     Protobuf builds a nested message directly from its fields. It would encode and parse a finished message again.
     """
-    return history._skipped_ms, {"campaigns": history._campaigns, "times_ms": history._times_ms}
+    fields = {"campaigns": history._campaigns, "times_ms": history._times_ms, "keeps_measured": True}
+    return history._skipped_ms, fields
 
 
 def _note_skip(skipped_ms: dict[str, int], track_id: str, now_ms: int) -> None:
@@ -241,6 +247,11 @@ def _note_skip(skipped_ms: dict[str, int], track_id: str, now_ms: int) -> None:
         skipped_ms[track_id] = max(now_ms, skipped_ms.get(track_id, 0))
     while len(skipped_ms) > ENTRIES_MAX:
         del skipped_ms[min(skipped_ms, key=lambda track: (skipped_ms[track], track))]
+
+
+def _is_measured(token: bytes) -> bool:
+    """Whether a token counts for lift. `src/campaign/token.rs` has the layout."""
+    return len(token) == 64 and token[47] & 4 != 0
 
 
 def _token_hash(placement: Placement | bytes) -> int:

@@ -14,9 +14,14 @@ use std::{
 
 use andante_api::{
     reason,
-    v1::{self, OutcomeStatus},
+    v1::{self, OutcomeStatus, slate_service_client::SlateServiceClient},
 };
-use andante_backup::{self as backup, BackupError, LaterSpend, MANIFEST, Manifest, Schedule, Scheduler, TargetError};
+use andante_backup::{self as backup, BackupError, MANIFEST, Manifest, Schedule, Scheduler, TargetError};
+use andante_base::{
+    owners::{self, RecordError},
+    records::OwnerRecord,
+    settings::ClusterSettings,
+};
 use andante_campaign::{proto::State, version::Version};
 use andante_client::{CallError, Client, ClientConfig};
 use andante_file_store::Target;
@@ -25,7 +30,8 @@ use andante_testkit::{
     served::{self, Served},
     trio::{NODES, Trio, request, streamed},
 };
-use andante_virtual_time::caller_env;
+use andante_virtual_time::{caller_env, wait_a_moment};
+use prost::Message as _;
 use tonic_types::StatusExt as _;
 
 use crate::file_threads::with_file_threads;
@@ -97,32 +103,18 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     assert!(manifest.campaigns >= QUIET as u64 + 2, "{manifest:?}");
     assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
     assert_eq!(
-        reason_of(
-            with_file_threads(backup::restore(&old, dir.path(), LaterSpend::Ignored, true, |_| {})).await.unwrap_err()
-        ),
+        reason_of(with_file_threads(backup::restore(&old, dir.path(), true, |_| {})).await.unwrap_err()),
         reason::NOT_RESTORABLE
     );
 
     let new = Served::start().await;
     let to = client([new.grpc]);
-    assert!(
-        !with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, true, |_| {}))
-            .await
-            .expect("fits")
-            .repeated
-    );
+    assert!(!with_file_threads(backup::restore(&to, dir.path(), true, |_| {})).await.expect("fits").repeated);
     assert_eq!(new.node.incarnation(), 1, "a dry run changes nothing");
     begin_and_abandon_restore(&to, &new, &manifest).await;
-    let restored = with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}))
-        .await
-        .expect("restores");
+    let restored = with_file_threads(backup::restore(&to, dir.path(), false, |_| {})).await.expect("restores");
     assert_eq!((restored.incarnation, restored.shards, restored.repeated), (2, 2, false));
-    assert!(
-        with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {}))
-            .await
-            .expect("is done")
-            .repeated
-    );
+    assert!(with_file_threads(backup::restore(&to, dir.path(), false, |_| {})).await.expect("is done").repeated);
 
     for (i, token) in out.iter().enumerate() {
         let campaign = to.get_campaign(&quiet(i)).await.expect("is there");
@@ -134,6 +126,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
         let results = trio.node(0).router().report(&streamed(token), trio.deadline()).await;
         assert_eq!(results[0].status(), OutcomeStatus::Billed, "a token bills in its own cluster");
     }
+    to.resume_cluster().await.expect("resumes");
     let fresh = new.place(&format!("track-{}", quiet(0))).await.token;
     let results = trio.node(0).router().report(&streamed(&fresh), trio.deadline()).await;
     assert_ne!(results[0].status(), OutcomeStatus::Billed, "a token of the new cluster does not bill in the old one");
@@ -143,11 +136,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     let later = tempfile::tempdir().expect("a folder");
     with_file_threads(backup::create(&old, later.path(), &|_| {})).await.expect("backs up");
     assert_eq!(
-        reason_of(
-            with_file_threads(backup::restore(&to, later.path(), LaterSpend::Ignored, false, |_| {}))
-                .await
-                .unwrap_err()
-        ),
+        reason_of(with_file_threads(backup::restore(&to, later.path(), false, |_| {})).await.unwrap_err()),
         reason::NOT_RESTORABLE
     );
     new.stop().await;
@@ -182,7 +171,7 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_their_money_again() {
+async fn a_restore_keeps_final_ledgers_and_promotes_nothing_until_the_cluster_is_resumed() {
     let old = Served::start().await;
     let from = client([old.grpc]);
     old.create(served::spec("running")).await;
@@ -190,7 +179,6 @@ async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_thei
     from.delete_campaign(v1::DeleteCampaignRequest { name: "deleted".into(), ..Default::default() })
         .await
         .expect("deletes");
-    // A pause without a caller is not locked.
     old.create(v1::CampaignSpec { budget_micros: 1_000, ..served::spec("paused") }).await;
     let deadline = tokio::time::Instant::now() + served::TIMEOUT;
     old.node.campaigns().set_state("pause", "paused", State::Paused, Version::ANY, deadline).await.expect("pauses");
@@ -207,25 +195,67 @@ async fn a_restore_keeps_final_ledgers_and_can_keep_campaigns_from_spending_thei
         assert_eq!(fs::metadata(&path).expect("is there").permissions().mode() & 0o077, 0, "{}", path.display());
     }
 
-    let budget_micros = served::spec("running").budget_micros;
-    for (later_spend, state, open_micros) in [
-        (LaterSpend::Ignored, v1::CampaignState::Active, 0),
-        (LaterSpend::HeldBack, v1::CampaignState::Active, budget_micros),
-        (LaterSpend::Paused, v1::CampaignState::Paused, 0),
-    ] {
-        let new = Served::start().await;
-        let to = client([new.grpc]);
-        let restored =
-            with_file_threads(backup::restore(&to, dir.path(), later_spend, false, |_| {})).await.expect("restores");
-        assert_eq!(restored.held_back_micros, open_micros + if open_micros > 0 { 1_000 } else { 0 });
-        let campaign = to.get_campaign("running").await.expect("is there");
-        assert_eq!((campaign.state(), campaign.ledger.expect("a ledger").open_micros), (state, open_micros));
-        assert_eq!(campaign.pause_locked, state == v1::CampaignState::Paused);
-        assert_eq!(to.get_campaign("paused").await.expect("is there").pause_locked, campaign.pause_locked);
-        let deleted = to.get_deleted_campaign("deleted").await.expect("is restored");
-        assert_eq!((&deleted.spec, &deleted.ledger), (&final_ledger.spec, &final_ledger.ledger));
-        new.stop().await;
+    let new = Served::start().await;
+    let to = client([new.grpc]);
+    with_file_threads(backup::restore(&to, dir.path(), false, |_| {})).await.expect("restores");
+    let deleted = to.get_deleted_campaign("deleted").await.expect("is restored");
+    assert_eq!((&deleted.spec, &deleted.ledger), (&final_ledger.spec, &final_ledger.ledger));
+    let explanation = to.get_campaign("running").await.expect("is there").explanation;
+    assert_eq!(explanation, "the whole cluster is paused after a restore or a recovery");
+    let track = served::spec("running").track_ids.remove(0);
+    let slate = v1::BuildSlateRequest {
+        listener_id: "anna".into(),
+        surface: "radio".into(),
+        market: "SE".into(),
+        track_ids: vec!["other".into(), track.clone()],
+        relevances: vec![1.0, 0.99],
+        slate_length: 1,
+        ..Default::default()
+    };
+    let mut slates = SlateServiceClient::new(new.channel.clone());
+    for _ in 0..100 {
+        assert_eq!(slates.build_slate(slate.clone()).await.expect("builds").into_inner().placements().count(), 0);
+        wait_a_moment().await;
     }
+
+    assert!(to.resume_cluster().await.expect("resumes").was_paused);
+    while slates.build_slate(slate.clone()).await.expect("builds").into_inner().placements().count() == 0 {
+        assert!(tokio::time::Instant::now() < deadline + served::TIMEOUT, "nothing is promoted");
+        wait_a_moment().await;
+    }
+    assert_eq!(to.get_campaign("paused").await.expect("is there").state(), v1::CampaignState::Paused);
+    with_file_threads(backup::restore(&to, dir.path(), false, |_| {})).await.expect("is done");
+    assert!(!to.resume_cluster().await.expect("answers").was_paused, "a repeated restore changes nothing");
+    new.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_setting_and_no_default_term_of_the_new_cluster_outlives_a_restore() {
+    let [old, new] = [Served::start().await, Served::start().await];
+    let deadline = tokio::time::Instant::now() + served::TIMEOUT;
+    let stricter = ClusterSettings {
+        promoted_share: 0.2,
+        late_window_ms: 86_400_000,
+        listener_cost_limit: 0.01,
+        listener_cap: 3,
+        ..ClusterSettings::default()
+    };
+    let terms = v1::OwnerTerms { credit_limit_micros: Some(0), ..Default::default() }.encode_to_vec();
+    for (node, settings, terms) in [(&old, ClusterSettings::default(), None), (&new, stricter, Some(terms))] {
+        node.node.change_cluster_settings(|own| *own = settings.clone(), None, deadline).await.expect("changes");
+        let set_terms = |record: &mut OwnerRecord| {
+            *record = OwnerRecord { terms: terms.clone(), ..OwnerRecord::default() };
+            Ok::<_, RecordError>(())
+        };
+        owners::change(node.node.host(), owners::DEFAULTS, deadline, set_terms).await.expect("changes");
+    }
+    let dir = tempfile::tempdir().expect("a folder");
+    with_file_threads(backup::create(&client([old.grpc]), dir.path(), &|_| {})).await.expect("backs up");
+    with_file_threads(backup::restore(&client([new.grpc]), dir.path(), false, |_| {})).await.expect("restores");
+    assert_eq!(new.node.cluster_settings(), ClusterSettings::default());
+    assert_eq!(owners::record(&new.node.host().directory().borrow(), owners::DEFAULTS), OwnerRecord::default());
+    old.stop().await;
+    new.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -306,9 +336,7 @@ async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
             with_file_threads(backup::create(&client([from.grpc]), dir.path(), &|_| {})).await.expect("backs up");
         assert_eq!(manifest.final_ledgers(), 0);
         from.stop().await;
-        with_file_threads(backup::restore(&client([to.grpc]), dir.path(), LaterSpend::Ignored, false, |_| {}))
-            .await
-            .expect("restores");
+        with_file_threads(backup::restore(&client([to.grpc]), dir.path(), false, |_| {})).await.expect("restores");
     };
     // The second cluster has made its own key before its restore, and the third one has not.
     let first = Served::start().await;

@@ -14,7 +14,7 @@ use andante_api::{
         backup_service_server::{BackupService, BackupServiceServer},
     },
 };
-use andante_backup::{self as backup, BackupError, LaterSpend};
+use andante_backup::{self as backup, BackupError};
 use andante_base::feature::FEATURE_LEVEL;
 use andante_campaign::backup::LedgersDigest;
 use andante_testkit::served::{Served, channel_to, endpoint, why};
@@ -88,6 +88,13 @@ impl BackupService for Next {
         Ok(Response::new(v1::FinishRestoreResponse {}))
     }
 
+    async fn resume_cluster(
+        &self,
+        _: Request<v1::ResumeClusterRequest>,
+    ) -> Result<Response<v1::ResumeClusterResponse>, Status> {
+        Ok(Response::new(v1::ResumeClusterResponse::default()))
+    }
+
     async fn report_backups(
         &self,
         _: Request<v1::ReportBackupsRequest>,
@@ -131,13 +138,7 @@ async fn the_data_of_a_newer_cluster_passes_through_create_verify_and_restore_un
     let dir = tempfile::tempdir().expect("a folder");
     let manifest = with_file_threads(backup::create(&client, dir.path(), &|_| {})).await.expect("backs up");
     assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
-    for changing in [LaterSpend::Paused, LaterSpend::HeldBack] {
-        let refused = with_file_threads(backup::restore(&client, dir.path(), changing, false, |_| {})).await;
-        assert!(matches!(refused, Err(BackupError::Newer(_))), "{refused:?}");
-    }
-    with_file_threads(backup::restore(&client, dir.path(), LaterSpend::Ignored, false, |_| {}))
-        .await
-        .expect("restores");
+    with_file_threads(backup::restore(&client, dir.path(), false, |_| {})).await.expect("restores");
     let restored = next.0.lock().expect("no panic").clone();
     assert_eq!((restored.campaigns, restored.final_ledgers), (vec![CAMPAIGN.to_vec()], vec![RECORD.to_vec()]));
 
@@ -195,7 +196,7 @@ async fn the_records_of_a_backup_apply_only_during_its_restore() {
 
     assert!(to.restore_campaigns(&records).await.is_err());
     assert_eq!(new.node.cluster_settings().listener_cap, 0);
-    with_file_threads(backup::restore(&to, dir.path(), LaterSpend::Ignored, false, |_| {})).await.expect("restores");
+    with_file_threads(backup::restore(&to, dir.path(), false, |_| {})).await.expect("restores");
     assert_eq!(new.node.cluster_settings().listener_cap, 3);
     set_cap(&new, 9).await;
     to.restore_campaigns(&records).await.expect("is a harmless repetition");

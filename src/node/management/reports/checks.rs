@@ -172,6 +172,12 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
     Some(advised(Condition::DailyCap, true, finding, &advice::of_low_cap(&cap, limit)))
 }
 
+/// The check that every campaign fails during the cluster's pause.
+pub fn of_cluster_pause() -> DeliveryCheck {
+    let finding = "The whole cluster is paused after a restore or a recovery.".to_owned();
+    advised(Condition::TracksAllowed, true, finding, advice::CLUSTER_PAUSED)
+}
+
 /// Checks whether blocks, bars or a suspension stop a campaign with this number of tracks.
 pub fn of_blocked_tracks(
     blocks: &[andante_api::v1::BlockedTrack],

@@ -27,6 +27,7 @@ pub async fn get(
     let lifts = management.reports.lift(query, deadline).await?;
     if !name.is_empty()
         && lifts.all == Lift::default()
+        && lifts.biased == 0.0
         && management.reports.changes(&name, &caller, deadline).await?.is_empty()
     {
         return Err(ApiError::NotFound(name));
@@ -34,7 +35,7 @@ pub async fn get(
     Ok(v1::GetLiftResponse { currency: management.cluster_settings().currency.into(), ..shown(&lifts) })
 }
 
-fn shown(Lifts { all: lift, paid }: &Lifts) -> v1::GetLiftResponse {
+fn shown(Lifts { all: lift, paid, biased }: &Lifts) -> v1::GetLiftResponse {
     let group =
         |group: Group| Some(v1::LiftGroup { placements: group.placements as u64, streams: group.streams as u64 });
     // No promotion can have added more streams than its listeners have played.
@@ -58,6 +59,7 @@ fn shown(Lifts { all: lift, paid }: &Lifts) -> v1::GetLiftResponse {
         currency: String::new(),
         campaigns: lift.campaigns as u64,
         campaigns_left_out: lift.left_out as u64,
+        campaigns_biased: *biased as u64,
         promoted: group(promoted),
         held_out: group(held_out),
         spent_micros: lift.micros as u64,
@@ -80,10 +82,10 @@ mod tests {
     fn free_streams_do_not_lower_the_price_and_no_more_are_added_than_were_played() {
         let mut all = campaign(20e6);
         let paid = campaign(20e6);
-        let alone = shown(&Lifts { all, paid }).estimate.unwrap();
+        let alone = shown(&Lifts { all, paid, biased: 0.0 }).estimate.unwrap();
         assert_eq!((alone.price_micros, alone.paid_streams, alone.additional_streams_high), (Some(20e3), None, 1e3));
         all += campaign(0.0);
-        let mixed = shown(&Lifts { all, paid }).estimate.unwrap();
+        let mixed = shown(&Lifts { all, paid, biased: 0.0 }).estimate.unwrap();
         assert_eq!((mixed.additional_streams, mixed.price_micros, mixed.paid_streams), (2e3, Some(20e3), Some(1e3)));
     }
 }

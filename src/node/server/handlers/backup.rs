@@ -83,7 +83,7 @@ impl v1::backup_service_server::BackupService for BackupHandler {
         api.answer(Method::BeginRestore, &metadata, "", |deadline| async move {
             let dry_run = request.dry_run;
             let level = request.feature_level;
-            // With `--paused` or `--hold-back`, such a program drops the fields that it does not know.
+            // Such a program may encode the campaigns again, and then drops the fields that it does not know.
             if program_level.is_some_and(|program_level| level > program_level.max(MANIFEST_LEVEL)) {
                 return Err(ApiError::NotRestorable(format!(
                     "the backup has feature level {level}, and this older program could restore only a part of it. Run \
@@ -135,6 +135,20 @@ impl v1::backup_service_server::BackupService for BackupHandler {
             let digest = digest.ok_or_else(|| ApiError::invalid("digest", "must have 16 bytes"))?;
             api.node.finish_restore(&backup_id, campaigns, digest, deadline).await?;
             Ok(v1::FinishRestoreResponse {})
+        })
+        .await
+    }
+
+    async fn resume_cluster(
+        &self,
+        request: Request<v1::ResumeClusterRequest>,
+    ) -> Result<Response<v1::ResumeClusterResponse>, Status> {
+        let api = &*self.0;
+        let (metadata, extensions, _) = request.into_parts();
+        api.answer(Method::ResumeCluster, &metadata, "", |deadline| async move {
+            let was_paused = api.node.router().blocked.set_paused(false, deadline).await?;
+            tracing::info!(was_paused, by = caller(&extensions), "cluster resumed");
+            Ok(v1::ResumeClusterResponse { was_paused })
         })
         .await
     }

@@ -1,10 +1,10 @@
 //! Restoring a backup into this cluster.
 //!
-//! 1. **Begin**: the cluster must have no campaigns. Every node's incarnation is raised above the backup's. Then each
-//!    shard accepts nothing but the restore.
+//! 1. **Begin**: the cluster must have no campaigns. It is paused, and every node's incarnation is raised above the
+//!    backup's. Then each shard accepts nothing but the restore.
 //! 2. **Campaigns** are written in any order; repeating a write is safe.
 //! 3. **Finish**: the node reads everything back from the shards and compares it with the backup. Only then the shards
-//!    open.
+//!    open. The cluster stays paused until the operator resumes it.
 //!
 //! An interrupted restore can be started again at any point.
 
@@ -52,7 +52,7 @@ pub struct BackedUp {
     pub next_incarnation: u32,
     /// Number of campaigns.
     pub campaigns: u64,
-    /// When the backup began, or 0 if that is not known.
+    /// The last moment that the backup has, or 0 if that is not known.
     pub backup_ms: u64,
     /// The tracks that were blocked in that cluster.
     pub blocked_tracks: Vec<v1::BlockedTrack>,
@@ -83,6 +83,15 @@ impl From<WriteError> for RestoreError {
         match error {
             WriteError::Refused { detail, .. } => Self::NotRestorable(detail),
             other => Self::Write(other),
+        }
+    }
+}
+
+impl From<RecordError> for RestoreError {
+    fn from(error: RecordError) -> Self {
+        match error {
+            RecordError::Setting(error) => Self::Directory(error),
+            other => Self::NotRestorable(other.to_string()),
         }
     }
 }
@@ -170,9 +179,15 @@ impl Node {
         if dry_run || progress == Progress::Finished {
             return Ok(progress == Progress::Finished);
         }
+        // The pause comes first, so a node that confirms the incarnation has it too.
+        self.router.blocked.set_paused(true, deadline).await?;
         self.host.raise_incarnation(incarnation.into(), deadline).await?;
         self.management.backups.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
-        self.restore_settings(&backup.settings, deadline).await?;
+        // Once all shards have begun, the backup's records may have brought later settings and the default terms.
+        if shards.iter().any(|summary| summary.restoration.is_none()) {
+            self.restore_settings(&backup.settings, deadline).await?;
+            owners::clear_defaults(&self.host, deadline).await?;
+        }
         self.restore_blocks(&backup.blocked_tracks, deadline).await?;
         let lost = LostTime { from_ms: backup.backup_ms, until_ms: self.agreed_ms(), late_window_ms: 0 };
         let lost = Some(lost).filter(|lost| lost.from_ms > 0 && level >= feature::JOURNAL);
@@ -298,10 +313,7 @@ impl Node {
         listener_keys::restore(&self.host, listener_keys, deadline).await?;
         let blocks: Result<Vec<_>, _> = blocks.iter().map(|block| v1::BlockedTrack::decode(&block[..])).collect();
         self.restore_blocks(&blocks.map_err(undecodable)?, deadline).await?;
-        owners::restore(&self.host, owners, deadline).await.map_err(|error| match error {
-            RecordError::Setting(error) => RestoreError::Directory(error),
-            other => RestoreError::NotRestorable(other.to_string()),
-        })
+        Ok(owners::restore(&self.host, owners, deadline).await?)
     }
 
     async fn restore_settings(&self, backup: &ClusterSettings, deadline: Instant) -> Result<(), RestoreError> {
@@ -316,7 +328,7 @@ impl Node {
         })
     }
 
-    /// Reads everything back. If it equals the backup, the campaigns deliver from now on.
+    /// Reads everything back. If it equals the backup, the shards accept changes from now on.
     ///
     /// # Errors
     /// See [`RestoreError`].

@@ -175,6 +175,9 @@ pub struct History {
     /// The time of each promotion, in UTC milliseconds.
     #[prost(uint64, repeated, tag = "2")]
     pub times_ms: ::prost::alloc::vec::Vec<u64>,
+    /// See `andante.v1.PromotionHistory`. Feature level 9.
+    #[prost(bool, tag = "3")]
+    pub keeps_measured: bool,
 }
 /// One answer per campaign or quote of the request, in order.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -918,6 +921,9 @@ pub struct ListedCampaign {
     /// Whether it carries an opt-in. Feature level 5.
     #[prost(bool, tag = "25")]
     pub opt_in: bool,
+    /// The late window, through which a hold-out lasts. A node before feature level 9 sends 0.
+    #[prost(uint64, tag = "26")]
+    pub late_window_ms: u64,
 }
 /// The quality of a track, if it is not neutral.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

@@ -14,7 +14,7 @@ use andante_ui_shared::{
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   andante adjust cn-2027-014 --owner northlight --credit 12.40 --reason \"streaming farm in March\"
-  andante adjust restore-0321 --owner northlight --charge 37.00 --reason \"plays lost in a restore\"")]
+  andante adjust fee-0321 --owner northlight --charge 37.00 --reason \"fee for a late payment\"")]
 #[command(group = clap::ArgGroup::new("amount").required(true))]
 pub(crate) struct Args {
     /// An id of up to 64 bytes that you choose, such as the number of a credit note.

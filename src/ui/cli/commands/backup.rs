@@ -6,12 +6,12 @@ use std::{
     process::ExitCode,
 };
 
-use andante_backup::{self as backup, LaterSpend, Manifest, ReadShard, Restored};
+use andante_backup::{self as backup, Manifest, ReadShard, Restored};
 use andante_cluster::env::Env;
 use andante_ui_shared::{
     connect::Common,
     failure::{FAILED, Failure},
-    look::{bar, counted, money},
+    look::{bar, counted},
     output::Output,
     time, typed,
 };
@@ -45,8 +45,8 @@ enum Command {
     /// The cluster may have any number of nodes and shards. Stop the old cluster first, or both will spend the same
     /// budgets. If the command is interrupted, it is safe to repeat it.
     ///
-    /// The backup does not show what campaigns spent after it was made. They can spend that money again, unless you
-    /// pass --paused or --hold-back.
+    /// The backup lacks what happened after it, so the cluster starts paused. On a terminal, the command resumes it if
+    /// you confirm that the old cluster did nothing later. Otherwise run `andante cluster resume` when you are ready.
     #[command(after_help = RESTORE_HELP)]
     Restore(Restore),
     #[command(flatten)]
@@ -115,13 +115,9 @@ struct Restore {
     /// Verify the backup and check that the cluster can accept it, but change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Pause all active campaigns, so that you can lower their budgets by the later spend before you resume them.
-    #[arg(long, conflicts_with = "hold_back")]
-    paused: bool,
-    /// Reserve all free money until each flight ends, as `cluster recover` does for an old copy. A campaign then
-    /// delivers only if you raise its budget.
+    /// Leave the cluster paused without asking.
     #[arg(long)]
-    hold_back: bool,
+    paused: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -183,12 +179,13 @@ struct RestoreSummary {
     shards: u32,
     dry_run: bool,
     repeated: bool,
-    /// The time since the backup began, by this machine's clock.
+    /// The time since the last moment that the backup has, by this machine's clock.
     age_ms: u64,
-    later_spend: LaterSpend,
-    held_back_micros: u64,
-    paused: u64,
 }
+
+/// What to do about the pause of a restored or recovered cluster.
+pub(super) const PAUSED: &str =
+    "The cluster is paused. Repeat the lost changes, and then run `andante cluster resume`.";
 
 /// The progress display has no bar, because the number of campaigns is not known in advance.
 const COUNTED: &str = "{spinner} {pos} campaigns {per_sec} {elapsed}";
@@ -235,44 +232,52 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                 format!("{}\nThe backup is complete.", describe(&dir, shown))
             })?;
         }
-        Command::Restore(Restore { dir, dry_run, paused, hold_back, common }) => {
-            let later_spend = match (paused, hold_back) {
-                (true, _) => LaterSpend::Paused,
-                (_, true) => LaterSpend::HeldBack,
-                _ => LaterSpend::Ignored,
-            };
-            let bar = bar(common.json, None, COUNTED);
-            let client = common.client()?;
-            let shown = bar.clone();
-            let restored =
-                backup::restore(&client, &dir, later_spend, dry_run, move |campaigns| shown.inc(campaigns)).await;
-            bar.finish_and_clear();
-            let Restored { manifest, incarnation, shards, repeated, held_back_micros, paused } =
-                restored.map_err(Failure::from)?;
-            let backup = Summary::from(&manifest);
-            let age_ms = time::now_ms().saturating_sub(manifest.begun_ms);
-            let summary = RestoreSummary {
-                backup,
-                incarnation,
-                shards,
-                dry_run,
-                repeated,
-                age_ms,
-                later_spend,
-                held_back_micros,
-                paused,
-            };
-            output.result(&summary, describe_restore)?;
-        }
+        Command::Restore(args) => restore(args, output).await?,
         Command::Scheduled(command) => return backup_schedule::run(command).await,
     }
     Ok(ExitCode::SUCCESS)
 }
 
+async fn restore(Restore { dir, dry_run, paused, common }: Restore, output: Output) -> anyhow::Result<()> {
+    let bar = bar(common.json, None, COUNTED);
+    let client = common.client()?;
+    let shown = bar.clone();
+    let restored = backup::restore(&client, &dir, dry_run, move |campaigns| shown.inc(campaigns)).await;
+    bar.finish_and_clear();
+    let Restored { manifest, incarnation, shards, repeated } = restored.map_err(Failure::from)?;
+    let age_ms = time::now_ms().saturating_sub(manifest.begun_ms);
+    let summary = RestoreSummary { backup: Summary::from(&manifest), incarnation, shards, dry_run, repeated, age_ms };
+    output.result(&summary, describe_restore)?;
+    if dry_run || repeated || paused {
+        return Ok(());
+    }
+    let question = "If the old cluster billed and changed nothing after that time, the campaigns can run now. Did it stop by then?";
+    if output.confirm(question.to_owned()).await? == Some(true) {
+        resume(&common).await?;
+    }
+    Ok(())
+}
+
+/// Runs `andante cluster resume`.
+pub(super) async fn resume(common: &Common) -> anyhow::Result<ExitCode> {
+    let was_paused = common.client()?.resume_cluster().await?.was_paused;
+    let text = match was_paused {
+        true => "The cluster is resumed. Campaigns that were paused one by one stay paused.",
+        false => "The cluster was not paused.",
+    };
+    Output::new(common.json).result(&serde_json::json!({ "was_paused": was_paused }), |_| text.to_owned())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The last moment that a backup has.
+fn as_of(begun_ms: u64) -> String {
+    if begun_ms == 0 { "an unknown time".to_owned() } else { time::show(begun_ms) }
+}
+
 fn describe(dir: &Path, shown: &Summary) -> String {
     let Summary { cluster_id, incarnation, begun_ms, campaigns, final_ledgers, shards, bytes, digest } = shown;
     let dir = dir.display();
-    let started = time::show(*begun_ms);
+    let as_of = as_of(*begun_ms);
     let campaigns = counted(*campaigns, "campaign");
     let shards = counted(*shards as u64, "shard");
     let ledgers =
@@ -280,7 +285,7 @@ fn describe(dir: &Path, shown: &Summary) -> String {
     format!(
         "backup    {dir}\n\
          cluster   {cluster_id}, incarnation {incarnation}\n\
-         started   {started}\n\
+         as of     {as_of}\n\
          holds     {campaigns}{ledgers} in {shards}, {bytes} bytes\n\
          digest    {digest}"
     )
@@ -315,43 +320,21 @@ fn describe_restore(shown: &RestoreSummary) -> String {
         shown;
     let campaigns = counted(*campaigns, "campaign");
     let shards = counted(u64::from(*shards), "shard");
-    let later = describe_later_spend(shown);
+    let mut as_of = as_of(shown.backup.begun_ms);
+    if shown.backup.begun_ms > 0 {
+        as_of += &format!(", {} ago", time::length(shown.age_ms / 1_000 * 1_000));
+    }
     match (dry_run, repeated) {
         (_, true) => format!("This backup of {campaigns} has already been restored. Nothing was changed."),
-        (true, _) => format!("{campaigns} can be restored into {shards}. Nothing was changed.\n{later}"),
+        (true, _) => format!("{campaigns} can be restored into {shards}, as of {as_of}. Nothing was changed."),
         (false, _) => format!(
             "restored  {campaigns} into {shards}\n\
+             as of     {as_of}\n\
              digest    {digest}, verified\n\
              cluster   incarnation {incarnation}\n\
-             This cluster cannot bill plays of tracks that the old cluster promoted.\n{later}"
+             This cluster cannot bill plays of tracks that the old cluster promoted.\n{PAUSED}"
         ),
     }
-}
-
-fn describe_later_spend(shown: &RestoreSummary) -> String {
-    const CHARGE: &str = "Charge the labels for that spend with `andante adjust`, because no statement includes it.";
-    let made = time::show(shown.backup.begun_ms);
-    let age = time::length(shown.age_ms / 1_000 * 1_000);
-    let is = if shown.dry_run { "would be" } else { "is" };
-    let effect = match shown.later_spend {
-        LaterSpend::Ignored if shown.dry_run => {
-            "They could spend that money again, unless you pass --paused or --hold-back.".to_owned()
-        }
-        LaterSpend::Ignored => format!("They can now spend that money again, so lower their budgets by it.\n{CHARGE}"),
-        LaterSpend::HeldBack => format!(
-            "All their unspent money, {}, {is} held back until their flights end.\n\
-             Held-back money counts as free credit. Before labels book again, charge them for what they spent since the \
-             backup, with `andante adjust`.",
-            money(shown.held_back_micros)
-        ),
-        LaterSpend::Paused => format!(
-            "The restore {} {}. Lower each budget by what the campaign spent since the backup, and then resume it.\n\
-             {CHARGE}",
-            if shown.dry_run { "would pause" } else { "paused" },
-            counted(shown.paused, "campaign")
-        ),
-    };
-    format!("The backup was made at {made}, {age} ago. What campaigns spent since the backup is unknown.\n{effect}")
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use andante_ui_shared::{
 };
 use clap::Subcommand;
 
-use super::{activity, cluster_settings, operation, recover, setup, status, upgrade};
+use super::{activity, backup, cluster_settings, operation, recover, setup, status, upgrade};
 
 /// Inspect the cluster, move shards and maintain nodes.
 #[derive(Debug, clap::Args)]
@@ -154,6 +154,13 @@ enum Command {
   andante cluster settings --set heal_after_ms=30m --dry-run")]
     Settings(cluster_settings::Args),
     Recover(recover::Args),
+    /// Lift the pause with which a cluster starts after a restore or a recovery.
+    ///
+    /// Campaigns can spend again what the cluster has lost, so lower their budgets first. Campaigns that were paused one
+    /// by one stay paused.
+    #[command(after_help = "Examples:
+  andante cluster resume")]
+    Resume(Common),
 }
 
 #[derive(Debug, clap::Args)]
@@ -198,6 +205,7 @@ impl Args {
             Command::Setup(args) => args.common.json,
             Command::Settings(args) => args.common.json,
             Command::Recover(args) => args.json,
+            Command::Resume(common) => common.json,
         }
     }
 }
@@ -227,6 +235,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Setup(args) => setup::run(args).await,
         Command::Settings(args) => cluster_settings::run(args).await,
         Command::Recover(args) => recover::run(args).await,
+        Command::Resume(common) => backup::resume(&common).await,
     }
 }
 

@@ -61,7 +61,7 @@ fn describe(lift: &GetLiftResponse, subject: &str) -> String {
 /// A further line for an empty result. A wrong owner gives the same result as campaigns without hold-outs.
 fn owner_hint(lift: &GetLiftResponse, owner: Option<&str>) -> String {
     match owner {
-        Some(owner) if lift.campaigns + lift.campaigns_left_out == 0 => {
+        Some(owner) if lift.campaigns + lift.campaigns_left_out + lift.campaigns_biased == 0 => {
             format!("\nOnly campaigns of the owner {owner:?} were included. `andante campaign list` shows the owners.")
         }
         _ => String::new(),
@@ -133,6 +133,14 @@ mod tests {
             (lift(Some([-300.0, -200.0, -100.0])), ["lost about 200 streams", "clearly did harm"]),
             (few, ["needs about 60 more hold-outs.", "leave out 2 campaigns"]),
             (unsplit, ["not enough data", HOW_TO_START]),
+            (
+                GetLiftResponse { campaigns_biased: 1, ..Default::default() },
+                ["is unknown", "reached a frequency cap sooner"],
+            ),
+            (
+                GetLiftResponse { campaigns_biased: 2, ..lift(None) },
+                ["not enough data", "leave out 2 capped campaigns"],
+            ),
             (GetLiftResponse::default(), ["The lift of c is unknown", HOW_TO_START]),
         ] {
             let text = describe(&lift, "c");

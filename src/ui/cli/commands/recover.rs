@@ -3,6 +3,7 @@
 use std::{cmp::Reverse, path::PathBuf, process::ExitCode};
 
 use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
+use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_cluster::{env::Env, host::offline};
 use andante_ui_shared::{
     failure::{Failure, REFUSED},
@@ -14,13 +15,15 @@ use comfy_table::Table;
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 
+use super::backup::PAUSED;
+
 /// How many of the campaigns with the most money held back are listed. `recovered.json` lists all of them.
 const SHOWN_MAX: usize = 10;
 
 const HELP: &str = "\
 Examples:
   andante cluster recover --data-dir /var/lib/andante --other /mnt/node-2/andante
-  andante cluster recover --data-dir /var/lib/andante --lost-at 2026-05-01T03:20Z --yes
+  andante cluster recover --data-dir /var/lib/andante --paused --yes
 
 Exit codes:
   0  The node was recovered.
@@ -32,6 +35,9 @@ Exit codes:
 ///
 /// The command first shows which data has survived, which writes may be lost, and how much money it will hold back to
 /// prevent double spending. It changes nothing until you confirm.
+///
+/// If writes may be lost, the command revokes all access tokens. The cluster then starts paused, unless you confirm that
+/// the lost nodes stopped at the time of the latest entry. `andante cluster resume` lifts that pause.
 #[derive(Debug, clap::Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Args {
@@ -41,31 +47,20 @@ pub(crate) struct Args {
     /// The data directories of other stopped nodes of the cluster, which may have newer data. They are only read.
     #[arg(long = "other", value_name = "DIR", num_args = 1..)]
     others: Vec<PathBuf>,
-    /// When the lost nodes stopped serving, such as 2026-05-01T03:20Z or -2h. If this is after the latest surviving log
-    /// entry, all free money is held back. The default is `latest`, which means that the surviving data was up to date.
-    #[arg(long, value_name = "TIME", value_parser = lost_at, allow_hyphen_values = true)]
-    lost_at: Option<u64>,
+    /// Start paused without asking for the time of the loss. Pass this if the directories are old copies, such as disk
+    /// snapshots. Writes then count as lost even if most nodes' directories are there.
+    #[arg(long)]
+    paused: bool,
     /// If an old copy has writes that a true replica lacks, keep the side of this node. The other side's writes are
     /// lost.
     #[arg(long, value_name = "NODE")]
     prefer: Option<u64>,
-    /// Do not ask for confirmation. This requires --lost-at, because a wrong assumption could spend money twice.
-    #[arg(long, requires = "lost_at")]
+    /// Do not ask for confirmation. If writes may be lost, the cluster starts paused.
+    #[arg(long)]
     yes: bool,
     /// Print the result as JSON.
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-fn lost_at(text: &str) -> Result<u64, String> {
-    if text == "latest" {
-        return Ok(0);
-    }
-    let at_ms = time::parse(text)?;
-    if at_ms > time::now_ms() {
-        return Err(format!("{} is in the future. Give the time when the lost nodes stopped", time::show(at_ms)));
-    }
-    Ok(at_ms)
 }
 
 /// The result of the command.
@@ -73,6 +68,8 @@ fn lost_at(text: &str) -> Result<u64, String> {
 struct Outcome {
     /// Whether the node was recovered. If it was not, nothing was changed.
     recovered: bool,
+    /// Whether this command has paused the cluster.
+    paused: bool,
     /// The folder with the node's previous data.
     former_data: Option<PathBuf>,
     /// `None` means that an interrupted recovery was completed. Its report is in `recovered.json`.
@@ -81,35 +78,71 @@ struct Outcome {
 }
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let Args { data_dir, others, lost_at, prefer, yes, json } = args;
+    let Args { data_dir, others, paused, prefer, yes, json } = args;
     let output = Output::new(json);
     let dir = data_dir.clone();
     if let Some(former) = spawn_blocking(move || offline::finish(&dir)).await?.map_err(Failure::from)? {
-        let outcome = Outcome { recovered: true, former_data: Some(former), report: None };
+        let outcome = Outcome { recovered: true, paused: false, former_data: Some(former), report: None };
         output.result(&outcome, |outcome| {
             format!("An interrupted recovery has now been completed.\n{}", describe_done(outcome))
         })?;
         return Ok(ExitCode::SUCCESS);
     }
 
-    let has_lost_at = lost_at.is_some();
-    let recovery = inspect(Options { data_dir, others, lost_ms: lost_at, preferred: prefer }, output).await?;
+    let recovery = inspect(Options { data_dir, others, may_be_old: paused, preferred: prefer }, output).await?;
     let report = recovery.report().clone();
     if !json {
-        output.result(&report, |report| describe(report, has_lost_at))?;
+        output.result(&report, describe)?;
     }
-    let question = format!("Turn node {} into a single-node cluster and accept these losses?", report.node_id);
-    if !yes && output.confirm(question).await? != Some(true) {
-        let refused = "nothing was changed. To recover without a prompt, pass --yes together with --lost-at";
+    let answer = if yes { Answer::Recover } else { ask(&report, paused, output).await? };
+    if answer == Answer::Stop {
         if json {
-            output.result(&Outcome { recovered: false, former_data: None, report: Some(report) }, |_| String::new())?;
+            let outcome = Outcome { recovered: false, paused: false, former_data: None, report: Some(report) };
+            output.result(&outcome, |_| String::new())?;
         }
-        return Err(Failure::new(REFUSED, refused).into());
+        return Err(Failure::new(REFUSED, "nothing was changed. To recover without a prompt, pass --yes").into());
     }
-    let former = spawn_blocking(move || recovery.force_single_node()).await?.map_err(Failure::from)?;
-    let outcome = Outcome { recovered: true, former_data: Some(former), report: Some(report) };
+    let is_current = answer == Answer::RecoverAsCurrent;
+    let former = spawn_blocking(move || recovery.force_single_node(is_current)).await?.map_err(Failure::from)?;
+    let paused = report.may_lack_writes && !is_current;
+    let outcome = Outcome { recovered: true, paused, former_data: Some(former), report: Some(report) };
     output.result(&outcome, describe_done)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// What the operator has decided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Answer {
+    Stop,
+    Recover,
+    /// The lost nodes stopped at the time of the latest entry.
+    RecoverAsCurrent,
+}
+
+impl Answer {
+    /// Only the time itself confirms the `latest` entry, so that no habitual "yes" spends money twice.
+    fn parse(text: &str, latest: Option<&str>) -> Self {
+        match text.to_lowercase().as_str() {
+            "y" | "yes" => Self::Recover,
+            _ if latest == Some(text) => Self::RecoverAsCurrent,
+            _ => Self::Stop,
+        }
+    }
+}
+
+async fn ask(report: &Report, paused: bool, output: Output) -> anyhow::Result<Answer> {
+    let latest = (report.may_lack_writes && !paused && report.latest_ms > 0).then(|| time::show(report.latest_ms));
+    let choices = match &latest {
+        Some(latest) => format!(
+            "\nEnter y to start it paused. If the lost nodes stopped at {latest}, enter that time instead, and campaigns \
+             run at once. [y/TIME/N]"
+        ),
+        None => " [y/N]".to_owned(),
+    };
+    let node = report.node_id;
+    let text =
+        output.ask(format!("Turn node {node} into a single-node cluster and accept these losses?{choices}")).await?;
+    Ok(text.map_or(Answer::Stop, |text| Answer::parse(&text, latest.as_deref())))
 }
 
 /// Reads the stopped nodes. If the operator must choose between two sides, shows both and asks on a terminal.
@@ -151,9 +184,8 @@ fn nodes<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
     nodes.into_iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// `has_lost_at` says whether the operator passed `--lost-at`.
-fn describe(report: &Report, has_lost_at: bool) -> String {
-    let Report { node_id, removed, latest_ms, lost_ms, held_back, .. } = report;
+fn describe(report: &Report) -> String {
+    let Report { node_id, removed, latest_ms, may_lack_writes, held_back, .. } = report;
     let mut text = format!("{}\n", replica_table(report));
     if !report.forks.is_empty() {
         text += &format!("{}\n", fork_table(&report.forks));
@@ -162,21 +194,17 @@ fn describe(report: &Report, has_lost_at: bool) -> String {
     text += &format!("kept node     {node_id}\nremoved nodes {removed}\n");
     let latest = if *latest_ms == 0 { "unknown".to_owned() } else { time::show(*latest_ms) };
     text += &format!("latest entry  {latest}\n");
-    if lost_ms > latest_ms {
-        text += &format!("lost at       {}, so all free money is held back\n", time::show(*lost_ms));
-    } else if has_lost_at {
-        text += "lost at       the time of the latest entry, according to --lost-at\n";
-    } else {
-        text += "lost at       assumed to be the same time. If the lost nodes served longer, pass --lost-at.\n";
-    }
+    text += match may_lack_writes {
+        true => "later writes  may be lost, so all access tokens will be revoked\n",
+        false => "later writes  none, unless these directories are old copies. In that case, pass --paused\n",
+    };
     let micros: u64 = held_back.iter().map(|campaign| campaign.micros).sum();
     if micros == 0 {
         return text + "held back     nothing";
     }
     text += &format!(
         "held back     {} from {}, because the lost nodes may have billed it\n\
-         Outcomes that are reported later can still be billed from this money.\n\
-         Held-back money counts as free credit. Suspend the owners that pay in advance until you have charged their lost spend.\n{}",
+         Outcomes that are reported later can still be billed from this money.\n{}",
         money(micros),
         counted(held_back.len() as u64, "campaign"),
         held_back_table(held_back)
@@ -223,11 +251,18 @@ fn held_back_table(held_back: &[CampaignReport]) -> Table {
 
 fn describe_done(outcome: &Outcome) -> String {
     let former = outcome.former_data.as_ref().map(|dir| dir.display().to_string()).unwrap_or_default();
-    format!(
+    let mut text = format!(
         "The node is now a single-node cluster. Start it, and then join other nodes with empty data directories.\n\
          The report is saved as recovered.json in its data directory.\n\
          Its previous data is in {former}. Delete that folder once the cluster works."
-    )
+    );
+    if outcome.report.as_ref().is_some_and(|report| report.may_lack_writes) {
+        text += &format!("\nAt its start, the node writes a new operator's token to {OPERATOR_TOKEN_FILE}.");
+    }
+    if outcome.paused {
+        text += &format!("\n{PAUSED}");
+    }
+    text
 }
 
 #[cfg(test)]
@@ -237,10 +272,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lost_nodes_have_not_served_in_the_future() {
-        assert_eq!(lost_at("latest"), Ok(0));
-        assert!(lost_at("now").is_ok() && lost_at("-2h").is_ok());
-        assert!(lost_at("+2h").is_err_and(|why| why.contains("is in the future")));
+    fn only_the_time_of_the_latest_entry_confirms_it() {
+        let latest = "2026-01-01T00:00:00Z";
+        let answers = ["Y", latest, "2026-01-01T00:00:01Z", ""].map(|text| Answer::parse(text, Some(latest)));
+        assert_eq!(answers, [Answer::Recover, Answer::RecoverAsCurrent, Answer::Stop, Answer::Stop]);
+        assert_eq!(Answer::parse(latest, None), Answer::Stop);
     }
 
     #[test]
@@ -265,22 +301,20 @@ mod tests {
             node_id: 3,
             removed: [1, 2].into(),
             latest_ms: 1_767_225_500_000,
-            lost_ms: 1_767_225_500_000,
+            may_lack_writes: true,
             directory: surviving(Some(3), &[]),
             shards: vec![shard(0, surviving(Some(3), &[1, 2]), 780_000), shard(1, surviving(None, &[]), 0)],
             held_back: (1..=12).map(held).collect(),
             forks: Vec::new(),
         };
-        assert!(!describe(&report, true).contains("assumed"));
-        let text = describe(&report, false);
+        let text = describe(&report);
         for part in [
             "2 (17, old copy) 3 (4711)",
             "writes only on nodes 1, 2",
             "everything",
             "removed nodes 1, 2",
-            "assumed to be the same time",
+            "all access tokens will be revoked",
             "held back     0.78 from 12 campaigns",
-            "counts as free credit",
             "2026-01-01T00:00:00Z",
             "c12",
             "2 more",

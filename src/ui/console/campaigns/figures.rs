@@ -90,7 +90,11 @@ pub(super) fn lift(title: &'static str, lift: Option<&GetLiftResponse>) -> Figur
     let Some(lift) = lift else { return (title, UNKNOWN.into(), String::new()) };
     let Some(estimate) = estimate(lift) else {
         let is_measured = lift.campaigns + lift.campaigns_left_out > 0;
-        let why = if is_measured { "there are too few plays to tell" } else { "nothing has been measured yet" };
+        let why = match (is_measured, lift.campaigns_biased) {
+            (true, _) => "there are too few plays to tell",
+            (false, 0) => "nothing has been measured yet",
+            (false, _) => "a frequency cap may have biased the measurement",
+        };
         return (title, UNKNOWN.into(), why.into());
     };
     let signed = |number: f64| format!("{}{}", if number < 0.0 { "−" } else { "+" }, count(number.abs() as u64));

@@ -130,7 +130,8 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
         ];
         let free_title = sources.as_ref().map_or("Opted in", |sources| sources.free_title);
         let panels = |report: &Report| [spend::plays_by_day(report, free_title), spend::spent_by_day(report, unit)];
-        let measured = data.lift.as_ref().filter(|lift| lift.campaigns + lift.campaigns_left_out > 0);
+        let measured =
+            data.lift.as_ref().filter(|lift| lift.campaigns + lift.campaigns_left_out + lift.campaigns_biased > 0);
         let page = Page {
             name: &name,
             may_edit: visit.may_change(&name),

@@ -13,7 +13,7 @@ impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
         let exit = match error {
             BackupError::Call(error) => return error.into(),
-            BackupError::Occupied { .. } | BackupError::Newer(_) => REFUSED,
+            BackupError::Occupied { .. } | BackupError::CannotPause(_) => REFUSED,
             BackupError::Offline(error) => return error.into(),
             BackupError::Missing(_) => NOT_FOUND,
             BackupError::Broken { .. } => UNAVAILABLE,

@@ -88,7 +88,7 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
 
     /** Returns the promotions, for a request that you build yourself. */
     public PromotionHistory toMessage() {
-        PromotionHistory.Builder message = PromotionHistory.newBuilder();
+        PromotionHistory.Builder message = PromotionHistory.newBuilder().setKeepsMeasured(true);
         promotions.forEach(promotion -> message.addCampaigns(promotion.campaign()).addTimesMs(promotion.timeMs()));
         return message.build();
     }
@@ -110,8 +110,14 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
         return new History(kept, recentFromMs, skippedMs);
     }
 
-    /** Removes the placement with this token. Call it when you report {@link Events#notUsed}. */
+    /**
+     * Removes the placement with this token. Call it when you report {@link Events#notUsed}. A placement that counts
+     * for lift stays, as a hold-out does, so that both groups reach the caps alike.
+     */
     public History withNotUsed(ByteString token) {
+        if (isMeasured(token)) {
+            return this;
+        }
         int tokenHash = hash(token);
         List<Promotion> kept = promotions.stream().filter(promotion -> promotion.tokenHash() != tokenHash).toList();
         return new History(kept, recentFromMs, skippedMs);
@@ -140,6 +146,11 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
         Map<String, Long> skips = new HashMap<>(skippedMs);
         skips.values().removeIf(timeMs -> timeMs < skipsBefore.toEpochMilli());
         return new History(promotions, promotionsBefore.toEpochMilli(), skips);
+    }
+
+    /** Whether a token counts for lift. {@code src/campaign/token.rs} has the layout. */
+    private static boolean isMeasured(ByteString token) {
+        return token.size() == 64 && (token.byteAt(47) & 4) != 0;
     }
 
     private static int hash(ByteString token) {
