@@ -3,7 +3,7 @@
 use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::Value;
 
-use super::ANDANTE;
+use super::{ANDANTE, slate};
 
 pub(crate) struct Desk(pub(crate) Cluster);
 
@@ -50,8 +50,7 @@ impl Desk {
 
     /// Returns the token of a new placement.
     pub(crate) fn place(&self, track: &str) -> String {
-        let score = format!("score --listener anna --market SE --candidate {track}:1 --slots 1");
-        until("a placement", || Some(self.json(&score)["placements"][0]["token"].as_str()?.to_owned()))
+        until("a placement", || slate::token(&self.json(&slate::command(track))))
     }
 
     /// Reports a stream, and returns the exit code with all output.

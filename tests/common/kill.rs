@@ -2,16 +2,12 @@
 
 use std::time::Instant;
 
-use andante_client::{Incomplete, ScoreRetries};
 use andante_testkit::cluster::{Cluster, Setup};
 
 use super::{
-    Mode, RETRY_LOST_SCORES, Workload,
+    Mode, Workload,
     probe::{Gaps, Probes},
 };
-
-/// The client does not repeat a score whose reply lacks a shard, so the test sees every such reply.
-const RETRIES: ScoreRetries = ScoreRetries { incomplete: Incomplete::Accept, ..RETRY_LOST_SCORES };
 
 /// Kills the node that leads most shards and starts it again, `kills` times. Before each kill, every shard acknowledges
 /// `warm_up_reports` probes. Returns the gaps of the shards that lost their leader.
@@ -19,8 +15,8 @@ pub(crate) fn kill_leaders(mode: &Mode, kills: usize, warm_up_reports: usize) ->
     // Replies stay complete only if a new leader is elected within five seconds.
     let mut cluster = Cluster::start(Setup { alone: true, ..mode.setup(3) });
     cluster.until_healthy();
-    let mut load = Workload::start(&cluster, mode, RETRIES);
-    let probes = Probes::start(&cluster, mode, RETRIES);
+    let mut load = Workload::start(&cluster, mode);
+    let probes = Probes::start(&cluster, mode);
     let mut gaps = Gaps::default();
     for _ in 0..kills {
         probes.until_reported(warm_up_reports);

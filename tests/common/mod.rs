@@ -9,10 +9,11 @@ pub(crate) mod kill;
 mod mode;
 pub(crate) mod plays;
 pub(crate) mod probe;
+pub(crate) mod slate;
 pub(crate) mod workload;
 
 pub(crate) use self::{
     commands::{ANDANTE, Killed, SECRET, andante, files, repository, succeed},
     mode::Mode,
-    workload::{RETRY_LOST_SCORES, Workload},
+    workload::Workload,
 };

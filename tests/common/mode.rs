@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use andante_client::{Client, ClientConfig, Deadlines, ScoreRetries};
+use andante_client::{Client, ClientConfig, Deadlines};
 use andante_testkit::{
     cluster::{Cluster, Setup},
     optimised_program,
@@ -24,6 +24,8 @@ pub(crate) struct Mode {
     pub(crate) phase_billings: u64,
     /// The interval of each shard's probes.
     pub(crate) probe_every: Duration,
+    /// Whether the load asks for slots, because the program is a release without `BuildSlate`.
+    pub(crate) uses_slots: bool,
 }
 
 impl Mode {
@@ -38,6 +40,7 @@ impl Mode {
             pause: Duration::from_millis(100),
             phase_billings: 20,
             probe_every: Duration::from_millis(250),
+            uses_slots: false,
         }
     }
 
@@ -52,6 +55,7 @@ impl Mode {
             phase_billings: 3_000,
             // At shorter intervals the probes fill two cores and cause the gaps that they measure.
             probe_every: Duration::from_millis(20),
+            uses_slots: false,
         }
     }
 
@@ -70,9 +74,9 @@ impl Mode {
     }
 
     /// A client that knows all these addresses and runs on `runtime`.
-    pub(crate) fn client(&self, runtime: &Runtime, addresses: Vec<String>, score_retries: ScoreRetries) -> Client {
+    pub(crate) fn client(&self, runtime: &Runtime, addresses: Vec<String>) -> Client {
         let _context = runtime.enter();
-        let config = ClientConfig { deadlines: self.deadlines, score_retries, ..ClientConfig::new(addresses) };
+        let config = ClientConfig { deadlines: self.deadlines, ..ClientConfig::new(addresses) };
         Client::production(config).expect("a valid configuration")
     }
 }

@@ -17,8 +17,8 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use super::{
-    Killed, Mode, RETRY_LOST_SCORES, andante,
-    workload::{import, request, score, spec, stream},
+    Killed, Mode, andante,
+    workload::{import, place, request, spec, stream},
 };
 
 /// Campaign `i` is called `load-i`, and promotes a track of the same name.
@@ -43,7 +43,7 @@ impl Plays {
 
     pub(crate) fn without_campaigns(cluster: Cluster) -> Self {
         let runtime = Runtime::new().expect("a runtime");
-        let client = Mode::counted().client(&runtime, cluster.addresses(), RETRY_LOST_SCORES);
+        let client = Mode::counted().client(&runtime, cluster.addresses());
         Self { cluster, client, runtime, counter: Cell::new(0) }
     }
 
@@ -64,8 +64,8 @@ impl Plays {
         while tokens.len() < count {
             tokens.extend(until("placements", || {
                 let listener_id = format!("listener-{}", self.next_number());
-                let request = v1::ScoreRequest { listener_id, ..request(0..CAMPAIGNS, CAMPAIGNS as u32) };
-                let placements = self.runtime.block_on(score(&self.client, request)).ok()?;
+                let request = v1::BuildSlateRequest { listener_id, ..request(0..CAMPAIGNS) };
+                let placements = self.runtime.block_on(place(&self.client, &request)).ok()?;
                 Some(placements.into_iter().map(|placement| placement.token)).filter(|tokens| tokens.len() > 0)
             }));
         }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use andante_campaign::token::campaign_key;
-use andante_client::{Client, ScoreRetries};
+use andante_client::Client;
 use andante_cluster::{BUCKETS, bucket_of};
 use andante_testkit::cluster::{Cluster, until};
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ use tokio::{
 
 use super::{
     Mode,
-    workload::{CAMPAIGNS, import, name, request, score, spec, stream},
+    workload::{CAMPAIGNS, import, name, place, request, spec, stream},
 };
 
 /// A shard gets this many scores for each report.
@@ -73,9 +73,9 @@ pub(crate) struct Probes {
 
 impl Probes {
     /// Creates a campaign in each shard and starts probing it.
-    pub(crate) fn start(cluster: &Cluster, mode: &Mode, score_retries: ScoreRetries) -> Self {
+    pub(crate) fn start(cluster: &Cluster, mode: &Mode) -> Self {
         let runtime = Runtime::new().expect("a runtime");
-        let client = mode.client(&runtime, cluster.addresses(), score_retries);
+        let client = mode.client(&runtime, cluster.addresses());
         let shard_of = |i: usize| u32::from(bucket_of(campaign_key(&name(i)))) * mode.shards / u32::from(BUCKETS);
         let campaign_in = |shard: u32| (CAMPAIGNS..).find(|i| shard_of(*i) == shard).expect("numbers do not run out");
         let campaigns: Vec<usize> = (0..mode.shards).map(campaign_in).collect();
@@ -151,7 +151,7 @@ impl Probes {
 
 async fn probe_score(client: Client, campaign: usize, results: Arc<Mutex<Results>>) {
     let sent = Instant::now();
-    let answer = score(&client, request([campaign], 1)).await;
+    let answer = place(&client, &request([campaign])).await;
     let mut results = results.lock();
     match answer {
         Ok(placements) => {

@@ -6,9 +6,9 @@ use std::{
 };
 
 use andante_api::v1;
-use andante_client::{Client, ClientConfig, Incomplete, ScoreRetries};
+use andante_client::{Client, ClientConfig};
 use andante_testkit::cluster::{Cluster, PATIENCE, until};
-pub(crate) use andante_tools::verify::workload::{CAMPAIGNS, name, request, spec};
+pub(crate) use andante_tools::verify::workload::{CAMPAIGNS, name, place, request, spec};
 use andante_tools::verify::{
     MeteredClient, Timeouts,
     workload::{self, Play, Shape},
@@ -21,19 +21,9 @@ use super::Mode;
 /// The failures that are described. Further ones are only counted.
 const FAILURES_DESCRIBED: usize = 10;
 
-/// For scenarios that kill nodes. A score that is in flight on a killed node has no answer, and by default the client
-/// does not repeat it, because it may have taken tokens.
-pub(crate) const RETRY_LOST_SCORES: ScoreRetries =
-    ScoreRetries { incomplete: Incomplete::RetryAndRelease, lost_placements: true };
-
 pub(crate) async fn import(client: &Client, specs: impl IntoIterator<Item = v1::CampaignSpec>) {
     let imported = client.import_campaigns(specs.into_iter().collect(), |_| {}).await.expect("the import is answered");
     assert_eq!(imported.failed, 0, "{:?}", imported.failures);
-}
-
-/// The placements of a score. A reply that lacks shards counts as an error.
-pub(crate) async fn score(client: &Client, request: v1::ScoreRequest) -> Result<Vec<v1::Placement>, String> {
-    Ok(workload::score(client, request).await?.placements)
 }
 
 /// An outcome that bills its token.
@@ -109,20 +99,15 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// Creates the campaigns and starts the load. It asks only for slots, because some tests run released programs.
-    pub(crate) fn start(cluster: &Cluster, mode: &Mode, score_retries: ScoreRetries) -> Self {
+    /// Creates the campaigns and starts the load.
+    pub(crate) fn start(cluster: &Cluster, mode: &Mode) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let addresses = cluster.addresses();
-        let client = mode.client(&runtime, addresses.clone(), score_retries);
-        let shape = Shape { shards: mode.shards, workers: mode.workers, pause: mode.pause, offers: false };
+        let client = mode.client(&runtime, addresses.clone());
+        let shape =
+            Shape { shards: mode.shards, workers: mode.workers, pause: mode.pause, uses_slots: mode.uses_slots };
         let load = runtime.block_on(workload::Workload::start(client, shape)).expect("the campaigns are created");
         Self { load, mode: mode.clone(), addresses, period_begun: Instant::now(), runtime }
-    }
-
-    /// Replaces the client with one that retries scores in another way.
-    pub(crate) fn set_retries(&self, score_retries: ScoreRetries) {
-        let client = self.mode.client(&self.runtime, self.addresses.clone(), score_retries);
-        self.runtime.block_on(self.load.set_client(client));
     }
 
     /// Waits until the load has billed as many more tokens as make one phase.

@@ -51,7 +51,7 @@ class Label(unittest.TestCase):
         cls.token = andante("access", "token", "create", "label", "--role=campaign", "--owner=fjord")["token"]
         candidates = "--candidate=a:1,b:0.9,c:0.8,fj-1:0.78,fj-2:0.75,ot-1:0.7"
         for listener in range(REQUESTS):
-            andante("score", f"--listener=l{listener}", "--market=SE", candidates, "--slate-length=3", "--offers")
+            andante("score", f"--listener=l{listener}", "--market=SE", candidates, "--slate-length=3", "--build-slate")
         cls.browser = stack.enter_context(chromium())
         expect.set_options(timeout=PATIENCE_S * 1000)
 
@@ -120,10 +120,10 @@ class Label(unittest.TestCase):
         andante("campaign", "create", "hit", "--owner=fjord", "--track=fj-4", budget, "--price=1", "--end=+1h")
         self.addCleanup(andante, "campaign", "end", "hit")
         deadline = time.monotonic() + PATIENCE_S
-        score = ["score", "--listener=l", "--market=SE", "--candidate=fj-4:1", "--slots=1"]
-        while not (placements := andante(*score)["placements"]):
+        score = ["score", "--listener=l", "--market=SE", "--candidate=a:1,fj-4:0.999", "--slate-length=1"]
+        while not (placement := andante(*score, "--build-slate")["tracks"][0]["placement"]):
             self.assertLess(time.monotonic(), deadline)
-        andante("outcome", "--kind=stream", "--stream-ms=187000", "--last", f"{placements[0]['token']}")
+        andante("outcome", "--kind=stream", "--stream-ms=187000", "--last", f"{placement['token']}")
         tab = self.log_in("/")
         tab.press("Last week")
         self.check(tab, "Best tracks", "Amount due")

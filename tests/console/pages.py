@@ -300,13 +300,12 @@ class Console(unittest.TestCase):
         tab.press("Confirm the withdrawal")
         self.assertEqual(selected(), 2)
 
-    def test_7_a_new_cluster_is_set_up_and_a_seller_runs_a_labels_account(self) -> None:
+    def test_7_an_operator_uploads_the_register_and_a_seller_runs_a_labels_account(self) -> None:
         tab = self.open(f"https://{os.environ['CONSOLE_EMPTY_NODE']}")
         tab.page.goto("/overview")
         tab.enter({"token": os.environ["CONSOLE_EMPTY_TOKEN"]})
         tab.press("Log in")
-        tab.press("Finish the set-up")
-        tab.press("Decline Backup")
+        tab.press("Owners")
         tab.press("Upload the register")
         register = self.folder / "register.csv"
         register.write_text("Track ID;Label\nlt-1;lowtide\n;lowtide\n")
@@ -315,10 +314,6 @@ class Console(unittest.TestCase):
         self.assertIn("Line 3", tab.text())
         tab.check()
         tab.press("Import 1 track")
-        tab.page.goto("/setup")
-        tab.enter({"currency": "EUR"})
-        tab.press("Apply the recommended values")
-        self.assertRegex(tab.text(), r"(?s)Left to you\s+Opt-ins.*Declined on purpose\s+Backup")
 
         tab.page.goto("/owners")
         tab.press("Log out")

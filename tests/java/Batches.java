@@ -53,6 +53,8 @@ final class Batches {
         onlyTheFirstReplyWithInvalidCandidatesIsLogged();
         valuesOutOfRangeAreNamed();
         try (Prepared node = new Prepared()) {
+            // Only flushes reach this node.
+            node.isDown = true;
             Outages.run(node.client);
         }
         System.out.println("passed");

@@ -9,6 +9,7 @@ mod machine;
 pub mod ports;
 pub mod served;
 pub mod skip;
+pub mod slates;
 pub mod texts;
 pub mod trio;
 pub mod until;

@@ -5,6 +5,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use andante_api::v1::{
     self, campaign_service_client::CampaignServiceClient, outcome_service_client::OutcomeServiceClient,
     score_service_client::ScoreServiceClient, server_service_client::ServerServiceClient,
+    slate_service_client::SlateServiceClient,
 };
 use andante_base::{access::CertificateSource, settings::Settings};
 use andante_cluster::{
@@ -15,7 +16,7 @@ use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig},
 };
-use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock, now_ms, wait_a_moment};
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock, now_ms};
 use hyper_util::rt::TokioIo;
 use tokio::{sync::oneshot, task::JoinHandle};
 use tonic::{
@@ -23,6 +24,8 @@ use tonic::{
     transport::{Channel, Endpoint, Uri},
 };
 use tonic_types::StatusExt as _;
+
+use crate::slates;
 
 /// Longest wait for a condition; each takes milliseconds.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
@@ -145,6 +148,10 @@ impl Served {
         ScoreServiceClient::new(self.channel.clone())
     }
 
+    pub fn slates(&self) -> SlateServiceClient<Channel> {
+        SlateServiceClient::new(self.channel.clone())
+    }
+
     pub fn outcome(&self) -> OutcomeServiceClient<Channel> {
         OutcomeServiceClient::new(self.channel.clone())
     }
@@ -163,18 +170,9 @@ impl Served {
         answer.campaign.expect("a campaign")
     }
 
-    /// Requests scores until there is a placement. A slot needs an allowance, which takes a tick to arrive.
+    /// Requests slates for a new listener until there is a placement.
     pub async fn place(&self, track: &str) -> v1::Placement {
-        let placed = async {
-            loop {
-                let answer = self.score().score(score_request(track, 1)).await.expect("scores").into_inner();
-                if let Some(placement) = answer.placements.into_iter().next() {
-                    return placement;
-                }
-                wait_a_moment().await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, placed).await.expect("a placement")
+        slates::place(&self.node, &slates::request(&[track])).await
     }
 }
 
@@ -192,6 +190,7 @@ pub fn spec(name: &str) -> v1::CampaignSpec {
     }
 }
 
+/// A request for the tests of `Score` itself.
 pub fn score_request(track: &str, slots: u32) -> v1::ScoreRequest {
     v1::ScoreRequest {
         request_id: "r".into(),

@@ -15,7 +15,9 @@ use andante_server::{
     handlers::{Listeners, ServeConfig, serve},
     node::{Node, NodeConfig, PeerConfig},
 };
-use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock, wait_a_moment};
+use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
+
+use crate::slates;
 use tokio::{task::AbortHandle, time::Instant};
 use tonic::transport::Channel;
 
@@ -259,18 +261,9 @@ impl Trio {
         Instant::now() + Duration::from_secs(20)
     }
 
-    /// Requests a placement from a node until there is one.
+    /// Requests slates for a new listener from a node until there is a placement.
     pub async fn place(&self, i: Position, campaign: &str) -> v1::Placement {
-        let asked = async {
-            loop {
-                let reply = self.node(i).router().score(&request(campaign, 1), self.deadline()).await;
-                if let Some(placement) = reply.placements.into_iter().next() {
-                    return placement;
-                }
-                wait_a_moment().await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, asked).await.expect("a placement")
+        slates::place(self.node(i), &slate_request(campaign)).await
     }
 }
 
@@ -285,7 +278,12 @@ fn copy_files(from: &Path, to: &Path) {
     }
 }
 
-/// A request for the track of a campaign.
+/// A new listener's request for a slate, which the track of a campaign just misses.
+pub fn slate_request(campaign: &str) -> v1::BuildSlateRequest {
+    v1::BuildSlateRequest { market: "DE".into(), ..slates::request(&[&format!("track-{campaign}")]) }
+}
+
+/// A request for the track of a campaign, for the tests of `Score` itself.
 pub fn request(campaign: &str, slots: u32) -> v1::ScoreRequest {
     v1::ScoreRequest {
         request_id: "r".into(),

@@ -217,8 +217,8 @@ async fn a_write_that_is_repeated_after_its_campaign_went_is_answered_as_gone() 
 #[tokio::test(start_paused = true)]
 async fn an_outcome_that_is_repeated_after_its_campaign_went_learns_its_fate() {
     let served = Served::start().await;
-    // The campaign is removed when its last token is settled.
-    served.create(v1::CampaignSpec { budget_micros: 1_000, ..spec("c1") }).await;
+    // Without a late window, the campaign is removed when its last token is settled.
+    served.create(v1::CampaignSpec { budget_micros: 1_000, late_window_ms: Some(0), ..spec("c1") }).await;
     let placement = served.place("track-c1").await;
     let delete = v1::DeleteCampaignRequest { name: "c1".into(), ..Default::default() };
     served.campaign().delete_campaign(delete).await.unwrap();
@@ -460,7 +460,6 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
     let mut client = ClusterServiceClient::new(served.channel.clone());
     let read = client.get_cluster_settings(v1::GetClusterSettingsRequest {}).await.expect("reads").into_inner();
     let formed = v1::ClusterSettings {
-        late_window_ms: 0,
         skew_margin_ms: 5_000,
         close_grace_ms: 30_000,
         retry_window_ms: 700_000,
@@ -470,6 +469,10 @@ async fn the_clusters_settings_change_together_by_field_and_version_or_not_at_al
         currency: String::new(),
         protect_rivals: Some(true),
         displaced_share_limit: Some(0.25),
+        late_window_ms: 7 * 86_400_000,
+        listener_cost_limit: 0.01,
+        frequency_cap: 3,
+        restrict_labels: true,
         ..Default::default()
     };
     assert_eq!(read.settings, Some(formed.clone()), "those of the node that formed the cluster");

@@ -6,7 +6,10 @@ use andante_actor::cell::track_key;
 use andante_api::v1::{self, DecisionReason};
 use andante_router::peer::v1 as peer;
 use andante_server::node::Node;
-use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
+use andante_testkit::{
+    served::{Served, TIMEOUT, score_request, spec},
+    slates,
+};
 use andante_virtual_time::wait_a_moment;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use tokio::time::Instant;
@@ -59,9 +62,9 @@ async fn market(limit: f64, rng: &mut StdRng) -> Served {
         settings.promoted_share = 0.25;
     };
     served.node.change_cluster_settings(change, None, Instant::now() + TIMEOUT).await.expect("changes");
-    served
-        .create(v1::CampaignSpec { track_ids: PROMOTED.map(String::from).into(), budget_micros: 1 << 50, ..spec("c") })
-        .await;
+    // All requests are for one listener.
+    let track_ids = PROMOTED.map(String::from).into();
+    served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: Some(0), ..spec("c") }).await;
     for _ in 0..REQUESTS {
         score(&served.node, &drawn(&modes()[3], rng)).await;
         wait_a_moment().await;
@@ -101,6 +104,7 @@ async fn logged_probabilities_add_up_to_the_promotions() {
 #[tokio::test(start_paused = true)]
 async fn the_probabilities_of_an_album_add_up_to_the_room_in_its_cap() {
     let served = Served::start().await;
+    slates::remove_cost_limit(&served.node).await;
     let track_ids = PROMOTED.map(String::from).into();
     served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: Some(1), ..spec("c") }).await;
     let mut feed = v1::feed_service_client::FeedServiceClient::new(served.channel.clone());

@@ -9,7 +9,8 @@ use andante_cluster::{
 };
 use andante_testkit::{
     campaign::spec,
-    trio::{NODES, ServedApi, Trio, request, streamed},
+    slates,
+    trio::{NODES, ServedApi, Trio, slate_request, streamed},
 };
 use tokio::time::Instant;
 use tonic::Streaming;
@@ -60,7 +61,7 @@ async fn with_one_link_cut_both_nodes_place_bill_and_lead_the_directory() {
         let node = trio.node(i);
         let token = trio.place(i, CAMPAIGN).await.token;
         assert_eq!(node.router().report(&streamed(&token), trio.deadline()).await[0].status(), OutcomeStatus::Billed);
-        let reply = node.router().score(&request(CAMPAIGN, 1), trio.deadline()).await;
+        let reply = slates::build(node, &slate_request(CAMPAIGN)).await;
         assert_eq!(reply.coverage.expect("a coverage").missing, []);
         assert!(!node.is_cut_off());
 

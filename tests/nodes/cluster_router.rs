@@ -18,7 +18,8 @@ use andante_management::ListQuery;
 use andante_router::peer::v1::{ScoreRequest, router_service_client::RouterServiceClient};
 use andante_testkit::{
     campaign::spec,
-    trio::{NODES, PATIENCE, Trio, request, streamed},
+    slates,
+    trio::{NODES, PATIENCE, Trio, request, slate_request, streamed},
     wires::Position,
 };
 use andante_virtual_time::wait_a_moment;
@@ -152,7 +153,7 @@ async fn a_leader_that_died_is_missed_until_another_one_leads() {
     let asked = (victim + 1) % NODES;
     let placement = trio.place(asked, &names[0]).await;
     trio.crash(victim).await;
-    let reply = trio.node(asked).router().score(&request(&names[0], 1), trio.deadline()).await;
+    let reply = slates::build(trio.node(asked), &slate_request(&names[0])).await;
     for missing in reply.coverage.expect("coverage").missing {
         let reasons = [MissingReason::Unreachable, MissingReason::NoLeader, MissingReason::Deadline];
         assert!(reasons.contains(&missing.reason()), "{missing:?}");

@@ -25,10 +25,10 @@ struct Case {
 }
 
 impl Case {
-    /// A budget that no test can deliver, and a ranker whose listeners stream every offer.
+    /// A budget that no test can deliver, and a ranker whose one listener streams every offer.
     fn new(name: &str) -> Self {
         Self {
-            spec: v1::CampaignSpec { budget_micros: 1_000_000_000_000, ..spec(name) },
+            spec: v1::CampaignSpec { budget_micros: 1_000_000_000_000, frequency_cap: Some(0), ..spec(name) },
             request: Some(v1::ScoreRequest { offers: true, ..request(name, 0) }),
             claim: Some(0),
             report: (OutcomeKind::Stream, true),

@@ -19,7 +19,8 @@ use andante_client::{Client, ClientConfig};
 use andante_cluster::env::Clock;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, channel_to, endpoint, fields, score_request, spec, why},
-    trio::{NODES, Trio, request, streamed},
+    slates,
+    trio::{NODES, Trio, request, slate_request, streamed},
 };
 use andante_virtual_time::{Pipes, VirtualClock, caller_env, wait_a_moment};
 use tokio::time::{Instant, timeout};
@@ -95,8 +96,8 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
     assert_eq!(served.create(spec("a")).await.spec.expect("settings").late_window_ms, Some(7 * DAY_MS));
     let without = served.create(v1::CampaignSpec { late_window_ms: Some(0), ..spec("b") }).await;
     assert_eq!(without.spec.expect("settings").late_window_ms, Some(0));
-    let early = served.place("track-a").await;
-    let late = served.place("track-a").await;
+    let early = slates::place(&served.node, &slates::request_of("listener", "track-a")).await;
+    let late = slates::place(&served.node, &slates::request_of("listener", "track-a")).await;
     let lost = served.place("track-b").await;
     let own_hold = loop {
         let request = v1::ScoreRequest { hold_ms: 60_000, ..score_request("track-a", 1) };
@@ -366,22 +367,9 @@ async fn the_share_that_a_claim_states_weights_its_stream_on_every_node() {
         .await
         .expect("creates");
     for number in 0..200 {
-        let deadline = Instant::now() + TIMEOUT;
-        let router = trio.node(number % 3).router();
         let hold_out = number % 2 == 1;
-        let request = v1::ScoreRequest { offers: true, listener_id: format!("l-{number}"), ..request("a", 0) };
-        let token = loop {
-            assert!(Instant::now() < deadline, "there was no placement");
-            let Some(offer) = router.score(&request, deadline).await.offers.pop() else {
-                wait_a_moment().await;
-                continue;
-            };
-            let claim =
-                v1::ClaimRequest { quotes: vec![offer.quote], hold_out, hold_out_share: 0.8, ..Default::default() };
-            if let Some(placement) = router.claim(&claim, deadline).await.remove(0).placement {
-                break placement.token;
-            }
-        };
+        let request = v1::BuildSlateRequest { hold_out: Some(hold_out), hold_out_share: 0.8, ..slate_request("a") };
+        let token = slates::place(trio.node(number % 3), &request).await.token;
         client.report(streamed(&token).events).await.expect("reports");
     }
     // Each of the 100 held-out streams stands for a quarter of a promoted one.
@@ -398,7 +386,7 @@ async fn the_requests_of_one_listener_have_different_ids_on_different_nodes() {
 
     // It is the first request of each node, so all of them have counted the same number of requests.
     for node in 0..NODES {
-        trio.node(node).router().score(&request("a", 0), Instant::now() + TIMEOUT).await;
+        slates::build(trio.node(node), &slates::request_of("anna", "track-a")).await;
     }
     let mut ids = Vec::new();
     while ids.len() < NODES {

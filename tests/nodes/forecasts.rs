@@ -11,6 +11,7 @@ use andante_client::{Client, ClientConfig};
 use andante_server::node::Node;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, spec},
+    slates,
     trio::{NODES, Trio},
 };
 use andante_virtual_time::{caller_env, wait_a_moment};
@@ -34,10 +35,12 @@ fn request() -> v1::ScoreRequest {
 
 /// Sends requests that count, and as many previews and dry runs. The pauses give them a rate.
 async fn send_traffic(node: &Node) {
+    slates::remove_cost_limit(node).await;
     for _ in 0..REQUESTS {
         let preview = v1::ScoreRequest { offers: false, ..request() };
         let dry_run = v1::ScoreRequest { dry_run: true, ..request() };
-        for request in [request(), preview, dry_run] {
+        slates::build(node, &v1::BuildSlateRequest::like(request())).await;
+        for request in [preview, dry_run] {
             node.router().score(&request, Instant::now() + TIMEOUT).await;
         }
         sleep(Duration::from_millis(1)).await;
@@ -51,7 +54,9 @@ fn client(address: std::net::SocketAddr, token: Option<&str>) -> Client {
 }
 
 fn planned(name: &str, track: &str) -> v1::ForecastCampaignsRequest {
-    let spec = v1::CampaignSpec { track_ids: vec![track.into()], budget_micros: 0, ..spec(name) };
+    // All requests are for one listener.
+    let spec =
+        v1::CampaignSpec { track_ids: vec![track.into()], budget_micros: 0, frequency_cap: Some(0), ..spec(name) };
     v1::ForecastCampaignsRequest { spec: Some(spec), ..Default::default() }
 }
 
@@ -154,9 +159,17 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     let token =
         v1::CreateTokenRequest { name: "label".into(), roles, owners: vec!["label".into()], ..Default::default() };
     let label = client(served.grpc, Some(&operator.create_token(token).await.expect("creates").token));
+    let terms = Some(v1::OwnerTerms {
+        min_price_micros: Some(1_000),
+        hold_ms: Some(300_000),
+        max_frequency_cap: Some(0),
+        credit_limit_micros: Some(-1),
+        ..Default::default()
+    });
+    operator.set_terms(v1::SetTermsRequest { owner: "label".into(), terms, ..Default::default() }).await.expect("sets");
     send_traffic(&served.node).await;
     let rival = v1::CampaignSpec { owner: "rival".into(), budget_micros: 270_000, price_micros: 900, ..spec("secret") };
-    let rival = Some(v1::CampaignSpec { track_ids: vec!["near".into()], ..rival });
+    let rival = Some(v1::CampaignSpec { track_ids: vec!["near".into()], frequency_cap: Some(0), ..rival });
     let create = v1::CreateCampaignRequest { request_id: "create".into(), spec: rival };
     operator.create_campaign(create).await.expect("creates");
 
@@ -198,7 +211,7 @@ async fn a_label_sees_only_its_own_tracks_and_cannot_work_out_a_rivals_budget() 
     let like = v1::ForecastCampaignsRequest { like_track_id: "near".into(), ..planned("a", "far") };
     label.forecast_campaigns(Arc::from([like])).await.expect_err("the older track is not the label's");
     // A track that the label may book but not see is forecast like the older one, whatever its own traffic is.
-    for hidden in ["near", "unregistered"] {
+    for hidden in ["first", "unregistered"] {
         let like = v1::ForecastCampaignsRequest { like_track_id: "far".into(), ..planned("a", hidden) };
         let one = forecast(&label, &[like]).await.forecasts.remove(0);
         assert_ne!(one.limit(), ForecastLimit::Blocked);

@@ -12,10 +12,10 @@ fn deadline() -> Instant {
     Instant::now() + TIMEOUT
 }
 
-/// A campaign that bids for every candidate.
+/// A campaign that bids for every candidate, however often its one listener returns.
 fn eager(name: &str, tracks: &[&str]) -> v1::CampaignSpec {
     let track_ids = tracks.iter().map(|track| (*track).to_owned()).collect();
-    v1::CampaignSpec { track_ids, budget_micros: 1_000_000_000_000, ..spec(name) }
+    v1::CampaignSpec { track_ids, budget_micros: 1_000_000_000_000, frequency_cap: Some(0), ..spec(name) }
 }
 
 fn for_offers(tracks: &[&str]) -> v1::ScoreRequest {
@@ -56,6 +56,7 @@ async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
     let until = deadline();
     while !play().await.0 {
         assert!(Instant::now() < until, "the track was not held back");
+        andante_virtual_time::wait_a_moment().await;
     }
     let mut probes = 0;
     for _ in 0..400 {

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use andante_actor::cell::LEADER_SILENCE_MS;
-use andante_api::v1::{ClaimRequest, ClaimStatus, OutcomeStatus, Placement, ScoreRequest, ScoreResponse};
+use andante_api::v1::{
+    BuildSlateRequest, ClaimRequest, ClaimStatus, OutcomeStatus, Placement, ScoreRequest, ScoreResponse,
+};
 use andante_base::{metrics::PeerCall, settings::Settings};
 use andante_campaign::{
     proto::{Spec, State},
-    score::SCATTER,
     token::campaign_key,
     version::Version,
 };
 use andante_testkit::{
     campaign::spec,
-    trio::{NODES, PATIENCE, Trio, not_used, request, streamed},
+    slates,
+    trio::{NODES, PATIENCE, Trio, not_used, request, slate_request, streamed},
     wires::Position,
 };
 use andante_virtual_time::wait_a_moment;
@@ -53,9 +55,17 @@ fn asked(trio: &Trio, node: Position) -> u64 {
     lines.filter_map(|line| line.rsplit(' ').next()).map(|count| count.parse::<u64>().expect("a number")).sum()
 }
 
-/// Asks a node for a placement, once. The reply lacks no shard.
+/// Asks a node for a slate of a listener, once. The reply lacks no shard.
+async fn place_for(trio: &Trio, node: Position, listener: &str) -> Option<Placement> {
+    let request = BuildSlateRequest { listener_id: listener.into(), ..slate_request(CAMPAIGN) };
+    let slate = slates::build(trio.node(node), &request).await;
+    let coverage = slate.coverage.as_ref().expect("coverage");
+    assert!(coverage.missing.is_empty() && coverage.shards_asked == 1, "{coverage:?}");
+    slate.placements().next().cloned()
+}
+
 async fn place(trio: &Trio, node: Position) -> Option<Placement> {
-    score(trio, node, &request(CAMPAIGN, 1)).await.placements.pop()
+    place_for(trio, node, "somebody").await
 }
 
 async fn score(trio: &Trio, node: Position, request: &ScoreRequest) -> ScoreResponse {
@@ -68,22 +78,15 @@ async fn score(trio: &Trio, node: Position, request: &ScoreRequest) -> ScoreResp
 
 /// Sends requests to a node until it issues tokens without calling another node. Each request uses a new listener, so
 /// that no frequency cap is reached.
-///
-/// A new campaign's pacing rejects about half of the requests at random. This function therefore also waits until the
-/// pacing threshold on the node is low enough to accept every request.
 async fn until_it_holds_some(trio: &Trio, node: Position) {
     let holds = async {
         let mut in_a_row = 0;
         let mut listeners = 0..;
         let mut placed = false;
-        while in_a_row < 5 {
+        while in_a_row < 20 {
             // Reading the metrics is expensive, so it begins only after a placement.
             let before = placed.then(|| asked(trio, node));
-            let listener_id = format!("listener {node} {:?}", listeners.next());
-            let request = ScoreRequest { listener_id, explain: true, ..request(CAMPAIGN, 1) };
-            let reply = score(trio, node, &request).await;
-            let accepts_all = reply.decisions.iter().any(|decision| decision.relevance_needed < 1.0 - SCATTER / 2.0);
-            placed = accepts_all && !reply.placements.is_empty();
+            placed = place_for(trio, node, &format!("listener {node} {:?}", listeners.next())).await.is_some();
             in_a_row = if placed && before == Some(asked(trio, node)) { in_a_row + 1 } else { 0 };
             sleep(Duration::from_millis(5)).await;
         }
@@ -201,7 +204,7 @@ async fn a_pause_stops_every_node_that_can_hear_of_it_at_once_and_others_soon() 
     // A node that gets no answer from a leader stops by itself.
     let silence = Duration::from_millis(LEADER_SILENCE_MS);
     let stops = async {
-        while trio.node(far).router().score(&request(CAMPAIGN, 1), trio.deadline()).await.placements.len() == 1 {
+        while slates::placements(trio.node(far), &slate_request(CAMPAIGN)).await.len() == 1 {
             sleep(Duration::from_millis(10)).await;
         }
     };
@@ -217,15 +220,15 @@ async fn a_leader_that_is_cut_off_stops_by_itself_and_says_so() {
     trio.wires.isolate(leader, (0..NODES).filter(|node| *node != leader));
     let stops = async {
         loop {
-            let reply = trio.node(leader).router().score(&request(CAMPAIGN, 1), trio.deadline()).await;
-            if reply.coverage.is_some_and(|coverage| !coverage.missing.is_empty()) {
-                return reply.placements;
+            let reply = slates::build(trio.node(leader), &slate_request(CAMPAIGN)).await;
+            if reply.coverage.as_ref().is_some_and(|coverage| !coverage.missing.is_empty()) {
+                return reply.placements().count();
             }
             sleep(Duration::from_millis(50)).await;
         }
     };
     let placements = timeout(Duration::from_millis(3 * LEADER_SILENCE_MS), stops).await.expect("it stops");
-    assert_eq!(placements, []);
+    assert_eq!(placements, 0);
     trio.wires.heal();
 }
 

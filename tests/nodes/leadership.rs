@@ -5,7 +5,8 @@ use andante_api::v1::OutcomeStatus;
 use andante_campaign::{proto::State, token::campaign_key, version::Version};
 use andante_testkit::{
     campaign::spec,
-    trio::{NODES, Trio, request, streamed},
+    slates,
+    trio::{NODES, Trio, slate_request, streamed},
     wires::Position,
 };
 use andante_virtual_time::wait_a_moment;
@@ -116,8 +117,8 @@ async fn a_node_that_stops_hands_its_shards_over_and_strands_nothing() {
     let token = trio.place(first, CAMPAIGN).await.token;
     trio.stop(first).await;
     let second = leader(&trio, |i| i != first).await;
-    let response = trio.node(second).router().score(&request(CAMPAIGN, 1), trio.deadline()).await;
+    let response = slates::build(trio.node(second), &slate_request(CAMPAIGN)).await;
     assert!(response.coverage.is_some());
-    until_set_aside(&trio, second, 1 + response.placements.len() as u64).await;
+    until_set_aside(&trio, second, 1 + response.placements().count() as u64).await;
     assert_eq!(report(&trio, second, &token).await, OutcomeStatus::Billed);
 }

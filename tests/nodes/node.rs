@@ -14,13 +14,13 @@ use andante_campaign::{
 };
 use andante_management::WriteError;
 use andante_virtual_time::wait_a_moment;
-use fixture::{Fixture, events, request, spec};
+use fixture::{Fixture, events, preview, request, spec};
 
 #[tokio::test(start_paused = true)]
 async fn a_placement_bills_once() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let placement = fixture.place(&request("track-c1", 1)).await;
+    let placement = fixture.place(&request("track-c1")).await;
     assert!(placement.token.len() <= 64);
 
     let reports = [
@@ -44,7 +44,7 @@ async fn a_placement_bills_once() {
 async fn every_bit_of_a_token_counts() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let mut token = fixture.place(&request("track-c1", 1)).await.token;
+    let mut token = fixture.place(&request("track-c1")).await.token;
     for bit in [0, 100, 8 * token.len() - 1] {
         token[bit / 8] ^= 1 << (bit % 8);
         assert_eq!(fixture.report(&token, OutcomeKind::Stream, 60_000).await, OutcomeStatus::InvalidToken);
@@ -57,14 +57,12 @@ async fn every_bit_of_a_token_counts() {
 async fn a_paused_campaign_places_nothing_from_the_answer_on() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let before = fixture.place(&request("track-c1", 1)).await;
+    let before = fixture.place(&request("track-c1")).await;
     fixture.set_state("c1", State::Paused).await.expect("pauses");
-    let response = fixture.score(&request("track-c1", 1)).await;
-    assert!(response.placements.is_empty());
-    assert_eq!(response.scores[0].score, 0.0);
+    assert_eq!(fixture.placements(&request("track-c1")).await, []);
     assert_eq!(fixture.report(&before.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
     fixture.set_state("c1", State::Active).await.expect("resumes");
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,11 +70,11 @@ async fn previews_hand_out_nothing_and_reserve_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
     fixture.create(spec("c2")).await;
-    fixture.place(&request("track-c1", 1)).await;
-    let response = fixture.score(&request("track-c1", 0)).await;
+    fixture.place(&request("track-c1")).await;
+    let response = fixture.score(&preview("track-c1")).await;
     assert!(response.scores[0].score > 0.0, "{response:?}");
     assert!(response.placements.is_empty());
-    let unknown = fixture.score(&request("track-c2", 0)).await;
+    let unknown = fixture.score(&preview("track-c2")).await;
     assert!(unknown.scores[0].score > 0.0, "a campaign that has met no traffic yet would make an offer");
     let explanation =
         |node: &andante_server::node::Node| node.campaigns().campaign_here("c2").expect("it is there").explanation;
@@ -88,9 +86,9 @@ async fn previews_hand_out_nothing_and_reserve_nothing() {
 async fn a_crashed_actor_comes_back_with_a_new_allowance() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let before = fixture.place(&request("track-c1", 1)).await;
+    let before = fixture.place(&request("track-c1")).await;
     assert!(fixture.node.crash_actor("c1").await.is_some());
-    let after = fixture.place(&request("track-c1", 1)).await;
+    let after = fixture.place(&request("track-c1")).await;
     assert_ne!(before.token, after.token);
     for placement in [before, after] {
         assert_eq!(fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
@@ -104,28 +102,28 @@ async fn a_campaign_whose_actor_fails_again_and_again_is_quarantined_and_its_sib
     fixture.create(spec("c1")).await;
     fixture.create(spec("c2")).await;
     while fixture.node.metrics().actors_quarantined.get() == 0 {
-        fixture.score(&request("track-c1", 1)).await;
+        fixture.placements(&request("track-c1")).await;
         fixture.node.crash_actor("c1").await;
         wait_a_moment().await;
     }
-    assert!(fixture.score(&request("track-c1", 1)).await.placements.is_empty());
+    assert!(fixture.placements(&request("track-c1")).await.is_empty());
     let explanation = fixture.node.campaigns().campaign_here("c1").expect("it is there").explanation;
     assert!(explanation.contains("quarantined"), "{explanation}");
-    fixture.place(&request("track-c2", 1)).await;
+    fixture.place(&request("track-c2")).await;
 
     fixture.set_state("c1", State::Paused).await.expect("pauses");
     fixture.set_state("c1", State::Active).await.expect("resumes");
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_graceful_restart_changes_nothing_and_strands_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let placement = fixture.place(&request("track-c1", 1)).await;
+    let placement = fixture.place(&request("track-c1")).await;
     let fixture = fixture.restart().await;
     assert_eq!(fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
-    let next = fixture.place(&request("track-c1", 1)).await;
+    let next = fixture.place(&request("track-c1")).await;
     fixture.set_state("c1", State::Paused).await.expect("pauses");
     fixture.until("only the next token is reserved", |_| fixture.open_micros("c1") == 1_000).await;
     assert_eq!(fixture.report(&next.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
@@ -137,7 +135,7 @@ async fn a_crash_loses_no_acknowledged_outcome_and_bills_none_twice() {
     fixture.create(spec("c1")).await;
     let mut tokens = Vec::new();
     for _ in 0..20 {
-        let placement = fixture.place(&request("track-c1", 1)).await;
+        let placement = fixture.place(&request("track-c1")).await;
         assert_eq!(fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
         tokens.push(placement.token);
     }
@@ -156,7 +154,7 @@ async fn the_budget_is_never_exceeded_however_many_ask() {
     let mut billed = 0;
     for _ in 0..400 {
         let ticks = fixture.ticks();
-        for placement in fixture.score(&request("track-c1", 1)).await.placements {
+        for placement in fixture.placements(&request("track-c1")).await {
             if fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await == OutcomeStatus::Billed {
                 billed += 1;
             }
@@ -175,14 +173,14 @@ async fn the_budget_is_never_exceeded_however_many_ask() {
 async fn a_frequency_cap_holds_per_listener() {
     let fixture = Fixture::start().await;
     fixture.create(proto::Spec { frequency_cap: 2, frequency_window_ms: 3_600_000, ..spec("c1") }).await;
-    fixture.place(&request("track-c1", 1)).await;
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
+    fixture.place(&request("track-c1")).await;
     for _ in 0..5 {
         let ticks = fixture.ticks();
-        assert!(fixture.score(&request("track-c1", 1)).await.placements.is_empty());
+        assert!(fixture.placements(&request("track-c1")).await.is_empty());
         fixture.tick_after(ticks).await;
     }
-    let other = v1::ScoreRequest { listener_id: "somebody else".into(), ..request("track-c1", 1) };
+    let other = v1::BuildSlateRequest { listener_id: "somebody else".into(), ..request("track-c1") };
     fixture.place(&other).await;
 }
 
@@ -190,18 +188,18 @@ async fn a_frequency_cap_holds_per_listener() {
 async fn a_frequency_cap_counts_what_was_heard_also_after_a_crash() {
     let fixture = Fixture::start().await;
     fixture.create(proto::Spec { frequency_cap: 1, frequency_window_ms: 3_600_000, ..spec("c1") }).await;
-    let asked = request("track-c1", 1);
+    let asked = request("track-c1");
     let unused = fixture.place(&asked).await;
     assert_eq!(fixture.report(&unused.token, OutcomeKind::NotUsed, 0).await, OutcomeStatus::Released);
     let heard = fixture.place(&asked).await;
     assert_eq!(fixture.report(&heard.token, OutcomeKind::Stream, 60_000).await, OutcomeStatus::Billed);
 
     let fixture = fixture.crash().await;
-    let other = v1::ScoreRequest { listener_id: "somebody else".into(), ..asked.clone() };
+    let other = v1::BuildSlateRequest { listener_id: "somebody else".into(), ..asked.clone() };
     fixture.place(&other).await;
     for _ in 0..5 {
         let ticks = fixture.ticks();
-        assert!(fixture.score(&asked).await.placements.is_empty());
+        assert!(fixture.placements(&asked).await.is_empty());
         fixture.tick_after(ticks).await;
     }
 }
@@ -211,14 +209,18 @@ async fn targeting_is_respected() {
     let fixture = Fixture::start().await;
     let targeted = proto::Spec { surfaces: vec!["radio".into()], markets: vec!["DE".into()], ..spec("c1") };
     fixture.create(targeted).await;
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
     let cases = [("radio", "DE", true), ("radio", "SE", false), ("mix", "DE", false)];
     for (surface, market, offered) in cases {
-        let request = v1::ScoreRequest { surface: surface.into(), market: market.into(), ..request("track-c1", 0) };
-        let score = fixture.score(&request).await.scores[0].score;
-        assert_eq!(score > 0.0, offered, "{surface} {market}");
+        let request = v1::BuildSlateRequest { surface: surface.into(), market: market.into(), ..request("track-c1") };
+        let mut placed = 0;
+        for _ in 0..20 {
+            placed += fixture.placements(&request).await.len();
+            wait_a_moment().await;
+        }
+        assert_eq!(placed > 0, offered, "{surface} {market}");
     }
-    assert_eq!(fixture.score(&request("another track", 0)).await.scores[0].score, 0.0);
+    assert_eq!(fixture.placements(&request("another track")).await, []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -267,18 +269,18 @@ async fn lists_are_in_name_order_filtered_and_paged() {
 async fn a_deleted_campaign_is_gone_and_its_tokens_bill_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let placement = fixture.place(&request("track-c1", 1)).await;
+    let placement = fixture.place(&request("track-c1")).await;
     fixture.set_state("c1", State::Deleting).await.expect("is being deleted");
     // The token stays valid: only the closing of the last allowance removes the campaign.
     assert_eq!(fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
-    assert!(fixture.score(&request("track-c1", 1)).await.placements.is_empty());
+    assert!(fixture.placements(&request("track-c1")).await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn many_events_are_answered_in_order() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let token = fixture.place(&request("track-c1", 1)).await.token;
+    let token = fixture.place(&request("track-c1")).await.token;
     let report = events(&[
         (&token, OutcomeKind::Impression, 0),
         (b"rubbish", OutcomeKind::Stream, 30_000),
@@ -302,7 +304,7 @@ async fn no_token_is_handed_out_twice_whatever_happens_to_the_actor() {
         tokio::spawn(async move {
             let mut tokens = Vec::new();
             while tokens.len() < PLACEMENTS {
-                let placement = fixture.place(&request("track-c1", 1)).await;
+                let placement = fixture.place(&request("track-c1")).await;
                 let status = fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await;
                 assert_eq!(status, OutcomeStatus::Billed);
                 tokens.push(placement.token);
@@ -368,7 +370,7 @@ async fn on_real_stores_a_restart_finds_the_state_it_left() {
 async fn an_allowance_past_its_promise_is_closed_and_its_money_comes_back() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let token = fixture.place(&request("track-c1", 1)).await.token;
+    let token = fixture.place(&request("track-c1")).await.token;
     assert!(fixture.open_micros("c1") > 0);
     // A node that has just started closes nothing for 30 s.
     fixture.pass_until("the allowance closes", || fixture.open_micros("c1") == 0).await;
@@ -391,13 +393,13 @@ async fn an_allowance_past_its_promise_is_closed_and_its_money_comes_back() {
 async fn a_wall_clock_that_steps_closes_nothing_until_an_operator_confirms_it() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    let token = fixture.place(&request("track-c1", 1)).await.token;
+    let token = fixture.place(&request("track-c1")).await.token;
     fixture.clock.step(1_800_000);
     fixture.until("the clock is not trusted", |node| !node.clock_trusted()).await;
     fixture.clock.pass(60_000);
     for _ in 0..20 {
         let ticks = fixture.ticks();
-        fixture.score(&request("track-c1", 1)).await;
+        fixture.placements(&request("track-c1")).await;
         fixture.tick_after(ticks).await;
     }
     let closed = || fixture.node.metrics().allowances_closed.get();
@@ -415,7 +417,7 @@ async fn a_deleted_campaign_goes_when_its_last_allowance_closes_and_purges_take_
     let fixture = Fixture::start().await;
     for name in ["c1", "c2"] {
         fixture.create(spec(name)).await;
-        fixture.place(&request(&format!("track-{name}"), 1)).await;
+        fixture.place(&request(&format!("track-{name}"))).await;
     }
     fixture.set_state("c1", State::Deleting).await.expect("is being deleted");
     fixture.set_state("c2", State::Ended).await.expect("ends");
@@ -452,7 +454,7 @@ async fn a_tight_budget_survives_crashes_without_overspend() {
     for round in 0..4 {
         for _ in 0..60 {
             let ticks = fixture.ticks();
-            for placement in fixture.score(&request("track-c1", 1)).await.placements {
+            for placement in fixture.placements(&request("track-c1")).await {
                 if fixture.report(&placement.token, OutcomeKind::Stream, 30_000).await == OutcomeStatus::Billed {
                     assert!(billed.insert(placement.token), "billed twice");
                 }
@@ -480,19 +482,19 @@ async fn a_tight_budget_survives_crashes_without_overspend() {
 async fn a_clock_behind_shard_time_serves_on_closes_nothing_and_says_so() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
     fixture.clock.pass(1_800_000);
     fixture.pass_until("the allowance closes", || fixture.open_micros("c1") == 0).await;
 
     fixture.clock.correct();
     let fixture = fixture.restart().await;
-    let token = fixture.place(&request("track-c1", 1)).await.token;
+    let token = fixture.place(&request("track-c1")).await.token;
     fixture.until("the clock is not trusted", |node| !node.clock_trusted()).await;
     assert_eq!(fixture.report(&token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
 
     let now_ms = andante_cluster::env::Clock::now_ms(&*fixture.clock);
     fixture.node.confirm_clock(now_ms).await.expect("confirms");
-    let token = fixture.place(&request("track-c1", 1)).await.token;
+    let token = fixture.place(&request("track-c1")).await.token;
     fixture.until("the clock is trusted", |node| node.clock_trusted()).await;
     assert_eq!(fixture.report(&token, OutcomeKind::Stream, 30_000).await, OutcomeStatus::Billed);
 }
@@ -502,25 +504,25 @@ async fn a_campaign_without_traffic_falls_asleep_until_it_is_scored_again() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
     fixture.create(spec("c2")).await;
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
     fixture.clock.pass(60_000);
     fixture.pass_until("a tick saw the traffic and gave the rest back", || fixture.open_micros("c1") <= 1_000).await;
     fixture.clock.pass(200_000);
     fixture.until("it falls asleep", |node| node.metrics().actors_alive.get() == 0).await;
     for _ in 0..20 {
         let ticks = fixture.ticks();
-        fixture.score(&request("track-c2", 1)).await;
+        fixture.placements(&request("track-c2")).await;
         fixture.tick_after(ticks).await;
     }
     assert_eq!(fixture.node.metrics().actors_alive.get(), 1, "only the one with traffic is awake");
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_pause_gives_back_what_was_not_handed_out() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
-    fixture.place(&request("track-c1", 1)).await;
+    fixture.place(&request("track-c1")).await;
     fixture.set_state("c1", State::Paused).await.expect("pauses");
     fixture.until("only the token handed out is reserved", |_| fixture.open_micros("c1") == 1_000).await;
 }

@@ -7,12 +7,12 @@ use andante_campaign::{proto::Spec, token::campaign_key};
 use andante_cluster::ShardId;
 use andante_testkit::{
     campaign::spec,
-    trio::{NODES, PATIENCE, Trio, request, streamed},
+    slates,
+    trio::{NODES, PATIENCE, Trio, slate_request, streamed},
     wires::Position,
 };
-use andante_virtual_time::wait_a_moment;
 use futures::{FutureExt as _, future::join_all, poll};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 const CAMPAIGN: &str = "c1";
 const SHARD: ShardId = ShardId(0);
@@ -47,22 +47,10 @@ async fn write_another_entry(trio: &Trio, leader: Position, number: usize) {
     trio.node(leader).campaigns().create(&name, spec(&name), trio.deadline()).await.expect("creates");
 }
 
-/// Claims a placement for a listener who is held out.
+/// Gets a placement for a listener who is held out.
 async fn hold_out(trio: &Trio, node: Position) {
-    let router = trio.node(node).router();
-    let placed = async {
-        loop {
-            let scored =
-                router.score(&v1::ScoreRequest { offers: true, ..request(CAMPAIGN, 0) }, trio.deadline()).await;
-            let quotes = scored.offers.into_iter().map(|offer| offer.quote).collect();
-            let claim = v1::ClaimRequest { quotes, hold_out: true, ..Default::default() };
-            if router.claim(&claim, trio.deadline()).await.iter().any(|result| result.placement.is_some()) {
-                return;
-            }
-            wait_a_moment().await;
-        }
-    };
-    timeout(PATIENCE, placed).await.expect("a placement");
+    let request = v1::BuildSlateRequest { hold_out: Some(true), hold_out_share: 0.5, ..slate_request(CAMPAIGN) };
+    slates::place(trio.node(node), &request).await;
 }
 
 fn held_out(trio: &Trio, node: Position) -> u64 {

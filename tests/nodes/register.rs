@@ -8,7 +8,7 @@ use andante_client::{Client, ClientConfig};
 use andante_rules::register::{Allowed, TrackFilter};
 use andante_testkit::{
     campaign::spec,
-    trio::{Trio, request},
+    trio::{Trio, slate_request},
 };
 use andante_virtual_time::{caller_env, wait_a_moment};
 
@@ -67,7 +67,7 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
 
     put(&client, vec![TrackUpdate { ineligible_reason: Some("explicit".into()), ..track("track-a", &owner) }]).await;
     until_barred(&trio, "a", &["not eligible: explicit"]).await;
-    let explained = v1::ScoreRequest { explain: true, ..request("a", 1) };
+    let explained = v1::ScoreRequest { explain: true, ..slate_request("a").into_score_request() };
     while !node.router().score(&explained, trio.deadline()).await.decisions.is_empty() {
         wait_a_moment().await;
     }
@@ -81,7 +81,7 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     put(&client, vec![track("track-a", &owner)]).await;
     until_barred(&trio, "a", &[]).await;
     trio.place(outside, "a").await;
-    restrict(None).await;
+    client.set_terms(v1::SetTermsRequest { owner: owner.clone(), ..Default::default() }).await.expect("removes");
     until_barred(&trio, "b", &[]).await;
 }
 

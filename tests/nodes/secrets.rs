@@ -11,8 +11,8 @@ use andante_api::v1::{self, OutcomeKind, access_service_client::AccessServiceCli
 use andante_base::access::{CertificateSource, OPERATOR_TOKEN_FILE};
 use andante_cluster::{host::Join, security::JoinToken};
 use andante_server::node::{Node, NodeConfig, PeerConfig};
-use andante_testkit::{slates, };
 use andante_testkit::served::{Served, Setup, TIMEOUT, fields, spec, why};
+use andante_testkit::slates;
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -199,7 +199,8 @@ async fn no_secret_appears_in_a_log() {
     let mut ranker = v1::slate_service_client::SlateServiceClient::with_interceptor(served.channel.clone(), authorize);
     let placed = async {
         loop {
-            let answer = ranker.build_slate(slates::request_of("listener", "track-c1")).await.expect("builds").into_inner();
+            let answer =
+                ranker.build_slate(slates::request_of("listener", "track-c1")).await.expect("builds").into_inner();
             if let Some(placement) = answer.placements().next() {
                 return placement.clone();
             }

@@ -3,7 +3,10 @@
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
 use andante_base::settings::ClusterSettings;
 use andante_campaign::protection::FREE_CREDITS_PER_DAY;
-use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
+use andante_testkit::{
+    served::{Served, TIMEOUT, score_request, spec},
+    slates,
+};
 use andante_virtual_time::wait_a_moment;
 use tokio::time::Instant;
 
@@ -17,9 +20,12 @@ fn deadline() -> Instant {
 /// Starts a node with campaigns that want every candidate. Each letter is a track, and the letters name the campaign.
 async fn with_campaigns(campaigns: &[&str]) -> Served {
     let served = Served::start().await;
+    slates::remove_cost_limit(&served.node).await;
     for name in campaigns {
         let track_ids = name.chars().map(String::from).collect();
-        served.create(v1::CampaignSpec { track_ids, budget_micros: 1_000_000_000_000, ..spec(name) }).await;
+        // All requests are for one listener.
+        let uncapped = v1::CampaignSpec { frequency_cap: Some(0), ..spec(name) };
+        served.create(v1::CampaignSpec { track_ids, budget_micros: 1_000_000_000_000, ..uncapped }).await;
     }
     served
 }

@@ -3,7 +3,7 @@
 use andante_actor::shard::BookMachine;
 use andante_api::v1::{
     self, backup_service_client::BackupServiceClient, cluster_service_client::ClusterServiceClient,
-    score_service_client::ScoreServiceClient,
+    slate_service_client::SlateServiceClient,
 };
 use andante_campaign::{
     book::Book,
@@ -13,7 +13,8 @@ use andante_cluster::{Machine as _, ShardId, host::Leadership, placement::fitnes
 use andante_status::why_not_stop;
 use andante_testkit::{
     campaign,
-    served::{Served, score_request},
+    served::Served,
+    slates,
     trio::{PATIENCE, Trio, streamed},
 };
 use andante_virtual_time::wait_a_moment;
@@ -30,11 +31,11 @@ async fn every_node_that_answers_reports_its_own_recent_calls() {
     let mut trio = Trio::start(1).await;
     let asked = trio.serve(0).await;
     let scoring = trio.serve(1).await;
-    let mut scores = ScoreServiceClient::new(scoring.channel.clone());
+    let mut scores = SlateServiceClient::new(scoring.channel.clone());
     for _ in 0..3 {
-        scores.score(score_request("track", 0)).await.expect("scores");
+        scores.build_slate(slates::request(&["track"])).await.expect("scores");
     }
-    scores.score(score_request("", 0)).await.expect_err("has no track");
+    scores.build_slate(slates::request(&[""])).await.expect_err("has no track");
     let ids = [0, 1, 2].map(|i| trio.node(i).info().node_id);
     trio.stop(2).await;
 

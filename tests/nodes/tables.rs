@@ -7,10 +7,11 @@ use andante_base::{
 };
 use andante_cluster::directory::Directory;
 use andante_testkit::{
-    served::{Served, TIMEOUT, score_request, spec},
+    served::{Served, TIMEOUT, spec},
+    slates,
     trio::{NODES, Trio},
 };
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 fn new_token(role: Role, ttl_ms: u64) -> NewToken {
     NewToken { name: "visit".into(), roles: Roles::from_iter([role]), owners: Vec::new(), ttl_ms }
@@ -62,8 +63,8 @@ async fn only_a_request_with_a_promoted_track_gives_its_surface_a_number() {
     served.create(spec("a")).await;
     served.place("track-a").await;
     for (track, surface) in [("other", "playlist-1"), ("track-a", "car")] {
-        let request = v1::ScoreRequest { surface: surface.into(), ..score_request(track, 1) };
-        served.node.router().score(&request, Instant::now() + TIMEOUT).await;
+        let request = v1::BuildSlateRequest { surface: surface.into(), ..slates::request(&[track]) };
+        slates::build(&served.node, &request).await;
     }
     let is_listed = |directory: &Directory, name: &str| {
         directory.settings.get("surfaces").is_some_and(|list| String::from_utf8_lossy(&list.value).contains(name))

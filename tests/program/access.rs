@@ -422,6 +422,7 @@ async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
     let clock = Arc::new(MovedClock::<VirtualClock>::default());
     let settings = Settings { tick_ms: 20, ..Settings::default() };
     let overlap_ms = settings.cluster().token_key_overlap_ms();
+    let late_window_ms = settings.cluster().with_safe_defaults().late_window_ms;
     let served = Served::start_as(Setup { settings, clock: clock.clone(), ..Setup::default() }).await;
     let flight = v1::CampaignSpec { end_ms: clock.now_ms() + 24 * HOUR_MS, ..spec("c1") };
     served.create(flight).await;
@@ -450,7 +451,7 @@ async fn delivery_tokens_outlive_the_rotation_of_their_key_but_not_its_end() {
     assert_eq!(report(&served, &after.token).await, OutcomeStatus::Billed);
     assert_eq!(report(&served, &before.token).await, OutcomeStatus::Duplicate);
 
-    clock.pass(overlap_ms);
+    clock.pass(overlap_ms + late_window_ms);
     let dropped = async {
         while report(&served, &repeated.token).await != OutcomeStatus::InvalidToken {
             wait_a_moment().await;

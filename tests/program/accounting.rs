@@ -136,24 +136,24 @@ fn a_reversal_credits_once_and_its_exit_code_says_what_changed() {
 fn the_default_window_applies_to_new_campaigns_and_survives_exports_and_backups() {
     let desk = Desk::new();
     create(&desk, "old", "");
-    desk.run("cluster settings --set late_window_ms=7d");
+    desk.run("cluster settings --set late_window_ms=14d");
     create(&desk, "new", "");
     create(&desk, "none", "--late-window none");
     let days = |desk: &Desk| {
         ["old", "new", "none"].map(|name| desk.setting(name, "late_window_ms").as_u64().unwrap_or(0) / 86_400_000)
     };
-    assert_eq!(days(&desk), [0, 7, 0]);
+    assert_eq!(days(&desk), [7, 14, 0]);
     assert_says(desk.attempt("campaign update old --late-window 36d"), 4, &["--late-window: must be", "35 days"]);
-    assert_says(desk.attempt("campaign update old --late-window 2d"), 0, &["late window none -> 2 days"]);
+    assert_says(desk.attempt("campaign update old --late-window 2d"), 0, &["late window 7 days -> 2 days"]);
 
     let [export, backup] = ["export.csv", "backup"].map(|name| desk.path(name));
     desk.run(&format!("campaign export --output {export}"));
     desk.run(&format!("backup create {backup}"));
     let other = Desk::new();
     other.run(&format!("backup restore {backup}"));
-    assert_eq!(days(&other), [2, 7, 0]);
-    assert_eq!(other.json("cluster settings")["late_window_ms"], 604_800_000);
-    fs::write(&export, fs::read_to_string(&export).expect("reads").replace(",7 days,", ",3 days,")).expect("writes");
+    assert_eq!(days(&other), [2, 14, 0]);
+    assert_eq!(other.json("cluster settings")["late_window_ms"], 14 * 86_400_000);
+    fs::write(&export, fs::read_to_string(&export).expect("reads").replace(",14 days,", ",3 days,")).expect("writes");
     desk.run(&format!("campaign import {export} --update"));
     assert_eq!(days(&desk), [2, 3, 0]);
 }

@@ -128,6 +128,7 @@ fn a_bundle_has_no_secret_and_only_operators_get_one() {
 
     let label = node.run("access token create label --role campaign --owner northlight");
     let reader = node.run("access token create office --role reader --all-owners");
+    node.run("owner set-credit northlight 500.00");
     node.run("campaign create spring --owner northlight --track t --end +3d --budget 500.00 --price 0.02");
     let placement = until("a placement", || {
         let score = format!("{} --json", slate::command_for(LISTENER, "t"));

@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 
 use andante_testkit::until::until;
 
+use crate::common::slate;
+
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
 
 /// A node as a process of its own; it is killed if a test fails.
@@ -198,7 +200,7 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
 #[test]
 fn offers_are_piped_into_claims_and_their_plays_are_billed() {
     let node = Node::start();
-    node.create("c", &["--track", "t"]);
+    node.create("c", &["--track", "t", "--frequency-cap", "none"]);
     let run = |line: &str| node.andante(&line.split(' ').collect::<Vec<_>>());
     let show = |line: &str| node.shown(&line.split(' ').collect::<Vec<_>>());
     let score = "score --listener l --market SE --candidate t:0.9,other:-0.003 --offers --arm 3 --json";
@@ -455,7 +457,8 @@ fn many_campaigns_change_at_once() {
 
     let (code, text) = node.shown(&["campaign", "update", "--for-label", "season=spring", "--budget", "9.00"]);
     assert!(code == 0 && text.contains("budget 5.00 -> 9.00") && text.ends_with("3 done, 0 failed\n"), "{text}");
-    assert_eq!(campaign(&["end", "--for-label", "season"]).0, 0);
+    assert_eq!(campaign(&["end", "--for-label", "season"]).0, 4, "ending several campaigns needs a yes");
+    assert_eq!(campaign(&["end", "--for-label", "season", "--yes"]).0, 0);
     assert_eq!(campaign(&["pause", "--for-label", "season"]).0, 3, "they are over");
     assert_eq!(campaign(&["pause", "--for-owner", "nobody"]).0, 3);
     assert_eq!(campaign(&["pause", "a", "--for-owner", "label"]).0, 2, "which of them?");
@@ -485,9 +488,8 @@ fn money_is_not_deleted_without_a_word() {
     let node = Node::start();
     node.create("spent", &["--track", "t"]);
     node.create("unused", &["--track", "u"]);
-    let score = ["score", "--listener", "l", "--market", "SE", "--candidate", "t:0.9", "--slots", "1"];
     until("money to be reserved", || {
-        node.andante(&score);
+        node.andante(&slate::command("t").split(' ').collect::<Vec<_>>());
         let (_, got, _) = node.andante(&["campaign", "get", "spent", "--json"]);
         got["campaign"]["ledger"]["open_micros"].as_u64().filter(|open| *open > 0)
     });

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use andante_api::v1;
 use andante_client::{
-    BatcherConfig, History, HoldOut, OutcomeBatcher, RankRequest, ScoreRetries, Slate, event,
+    BatcherConfig, History, HoldOut, OutcomeBatcher, RankRequest, Slate, event,
     v1::{GetLiftRequest, LiftGroup, ReversalStatus, RotateTokenKeysRequest},
 };
 use andante_testkit::cluster::until;
@@ -23,7 +23,7 @@ fn the_rust_client_holds_out_listeners_reverses_plays_and_drops_keys() {
     let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
     let money = ["--budget-micros", "10000000000", "--price-micros", "1000"];
     assert!(cluster.command(0, &[&campaign[..], &money].concat()).status.success());
-    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    let client = mode.client(&runtime, cluster.addresses());
 
     let hold_out = HoldOut::new(0.5, "spring").expect("a valid share");
     let mut promoted = Vec::new();
@@ -67,7 +67,7 @@ fn the_rust_client_keeps_its_own_slate_and_reaches_a_cap_by_its_history() {
     let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
     let limits = ["--budget", "10000", "--price", "0.001", "--frequency-cap", "1"];
     assert!(cluster.command(0, &[&campaign[..], &limits].concat()).status.success());
-    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    let client = mode.client(&runtime, cluster.addresses());
     let candidates = [("seed", 0.1), ("b", 1.0), ("", 0.2), ("a", 1.4), ("x", 0.99), ("y", 0.99), ("nl-01", 0.98)];
     let request = RankRequest::new("anna", "radio", "SE", candidates);
     let build = |history: &History| {
@@ -98,7 +98,7 @@ fn a_rust_program_that_ends_without_closing_its_batcher_still_reports_its_plays(
     let campaign = ["campaign", "create", "spring-ep", "--owner", "northlight", "--track", "nl-01", "--end", "+2h"];
     assert!(cluster.command(0, &[&campaign[..], &["--budget", "10000", "--price", "0.001"]].concat()).status.success());
     let runtime = Runtime::new().expect("a runtime");
-    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    let client = mode.client(&runtime, cluster.addresses());
     let request = RankRequest::new("anna", "radio", "SE", [("other-7", 1.0), ("nl-01", 0.99)]);
     let placement = until("a placement", || {
         runtime.block_on(client.build_slate(&request, 1, &HoldOut::default())).placements().next().cloned()
@@ -113,7 +113,7 @@ fn a_rust_program_that_ends_without_closing_its_batcher_still_reports_its_plays(
     drop(runtime);
 
     let runtime = Runtime::new().expect("a runtime");
-    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    let client = mode.client(&runtime, cluster.addresses());
     assert_eq!(runtime.block_on(client.report(vec![play])).expect("reports")[0].status, v1::OutcomeStatus::Duplicate);
 }
 

@@ -7,7 +7,6 @@ use std::{
 };
 
 use andante_api::v1::ClusterHealth;
-use andante_client::ScoreRetries;
 use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 
@@ -33,7 +32,7 @@ fn the_authority_is_replaced_under_load_while_nodes_stop_and_join() {
     let mode = Mode::counted();
     let mut cluster = mode.start(3);
     cluster.until_balanced();
-    let load = Workload::start(&cluster, &mode, ScoreRetries::default());
+    let load = Workload::start(&cluster, &mode);
     let old = step(&cluster, "status")["authorities"][0].clone();
     assert_fails(andante(&cluster, &["access", "replace-ca", "switch"]), REFUSED, "replace-ca start");
 

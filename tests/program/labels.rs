@@ -57,8 +57,10 @@ fn an_old_export_applies_only_its_edits_and_the_exit_code_says_whether_anything_
 fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_not_imported_again() {
     let desk = Desk::new();
     desk.run("cluster settings --set currency=EUR");
+    // A deleted campaign stays until its late window has ended.
+    let flight = "--end +1h --budget 0.02 --price 0.02 --late-window none";
     for name in ["kept", "gone"] {
-        desk.run(&format!("campaign create {name} --owner =o --track {name} --end +1h --budget 0.02 --price 0.02"));
+        desk.run(&format!("campaign create {name} --owner =o --track {name} {flight}"));
         desk.bill(name);
     }
     let export = desk.run("campaign export");

@@ -229,6 +229,15 @@ fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_default
     let mut released: Value = serde_json::from_str(&read_record("defaults.json")).expect("JSON");
     // Version 0.7.0 raised this limit, which turns no client away.
     released["configuration"]["max_connections"] = json!(16_384);
+    // Version 0.9.0 made these values the defaults of a new cluster, and has no set-up items that could be declined.
+    let week_ms = 7 * 86_400_000;
+    released["cluster_settings"].as_object_mut().expect("settings").remove("declined_setup");
+    released["cluster_settings"]["listener_cost_limit"] = json!(0.01);
+    for record in ["cluster_settings", "terms", "campaign"] {
+        released[record]["late_window_ms"] = json!(week_ms);
+    }
+    released["terms"]["max_frequency_cap"] = json!(3);
+    released["terms"]["credit_limit_micros"] = json!(0);
     contains(&defaults, &released, "the defaults");
     let keys = released["configuration"].as_object().expect("keys").keys();
     keys.for_each(|key| assert!(configuration.get(key).is_some(), "the configuration key {key} is gone"));

@@ -6,7 +6,7 @@ use std::{
 };
 
 use andante_testkit::cluster::until;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::common::console::Guarded;
 
@@ -22,30 +22,20 @@ impl Guarded {
     fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.run(&format!("{line} --json"))).expect("JSON")
     }
-
-    fn open_items(&self) -> String {
-        let listed = self.json("cluster setup");
-        let open = listed["items"].as_array().expect("items").iter().filter(|item| item["declined"] == false);
-        open.map(|item| item["name"].as_str().expect("a name")).collect::<Vec<_>>().join(" ")
-    }
 }
 
 #[test]
 fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     let node = Guarded::start();
     let read = |name: &str| fs::read_to_string(node.cluster.dir().join(name)).expect("a file").trim().to_owned();
-    let left = "own-tracks opt-ins backup alerts certificate";
-    let all = "currency terms credit-limit own-tracks frequency-cap listener-cost late-window opt-ins backup alerts certificate";
-    assert!(node.run("cluster setup --currency EUR").ends_with("To apply them, add --yes."));
-    assert_eq!(node.open_items(), all, "a preview changes nothing");
     let status = node.run("cluster status");
-    let last: Vec<&str> = status.lines().rev().take(2).collect();
-    assert!(last[0].starts_with("healthy") && last[1].contains("11 open items"), "{status}");
+    assert!(!status.contains("cluster setup"), "{status}");
 
     let (code, notes) = node.to_file(&node.operator, "cluster setup --currency eru --yes", "out");
     assert!(code == 4 && notes.contains("no currency ERU"), "{code}: {notes}");
-    node.run("cluster setup --currency eur --yes");
-    assert_eq!(node.open_items(), left);
+    let named = json!({"currency": "EUR", "missing_defaults": [], "applied": false});
+    assert_eq!(node.json("cluster setup --currency eur"), named);
+    assert_eq!(node.to_file(&node.operator, "cluster setup --currency USD --yes", "out").0, 4);
     let seller = node.run("access token create sales --role seller");
     let add = "owner add lowtide --set credit-limit=5000.00";
     let (code, notes) = node.to_file(&seller, add, "label");
@@ -61,14 +51,19 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     let (code, notes) = node.to_file(&seller, add, "again");
     assert!(code == 4 && notes.contains("already added") && read("again").is_empty(), "{notes}");
     assert_eq!(node.to_file(&seller, "owner add lowtide --set credit-limit=9.00", "again").0, 4);
-    for line in ["owner add Lowtide", "access token create typo --role campaign --owner lowtdie"] {
+    for line in [
+        "owner add Lowtide",
+        "owner set-credit LOWTIDE 5.00",
+        "access token create typo --role campaign --owner Lowtide",
+        "campaign create c --owner Lowtide --track song --budget 5.00 --price 0.01 --end +30d",
+    ] {
         let (code, notes) = node.to_file(&node.operator, line, "typo");
-        assert!(
-            code == 0 && notes.contains("nearly matches the known owner") && notes.contains("\"lowtide\""),
-            "{notes}"
-        );
-        assert_eq!(book(&read("typo"), "b", "0.01"), 4, "{line}");
+        assert!(code == 4 && notes.contains("\"lowtide\"") && read("typo").is_empty(), "{line}: {notes}");
     }
+    let (code, notes) =
+        node.to_file(&node.operator, "access token create typo --role campaign --owner lowtdie", "typo");
+    assert!(code == 0 && notes.contains("nearly matches the known owner") && notes.contains("\"lowtide\""), "{notes}");
+    assert_eq!(book(&read("typo"), "b", "0.01"), 4, "a label begins without credit");
     let (code, notes) = node.to_file(&node.operator, "access token create all --role campaign", "all");
     assert!(code == 2 && notes.contains("--owner OWNER or --all-owners"), "{notes}");
     for line in ["access token create all --role campaign --all-owners", "access join-token", "feed read audit"] {
@@ -100,10 +95,6 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     let warns =
         |name| node.to_file(&seller, &format!("owner add {name} --dry-run"), "out").1.contains("gives no track");
     // The node leaves the warning out if the register does not answer in time.
-    until("the warning", || warns("Northlight").then_some(()));
+    until("the warning", || warns("northlihgt").then_some(()));
     assert!(!warns("northlight"));
-    let applied = node.json("cluster setup --decline opt-ins,backup,alerts,certificate --yes");
-    assert_eq!((&applied["misfit_count"], &applied["applied"]), (&1.into(), &true.into()), "{applied}");
-    assert_eq!(node.open_items(), "");
-    assert_eq!(node.json("cluster status")["open_setup_items"], 0);
 }

@@ -39,6 +39,7 @@ fn every_page_and_action_works_in_a_browser() {
     // The pages have deadlines, and the browser needs much processor time.
     let three = Cluster::start(Setup { alone: true, ..Setup::new(ANDANTE, 3, 3) });
     let empty = Guarded::start();
+    empty.run("cluster setup --currency EUR");
     three.until_healthy();
     tests.envs([
         ("CONSOLE_EMPTY_NODE", empty.cluster.members[0].grpc.to_string()),

@@ -14,7 +14,7 @@ use andante_api::v1::{
     CampaignSpec, GetServerInfoRequest, PauseCampaignRequest, ResumeCampaignRequest, ScoreRequest,
     score_service_client::ScoreServiceClient, server_service_client::ServerServiceClient,
 };
-use andante_client::{Client, ScoreRetries};
+use andante_client::Client;
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_testkit::{
     cluster::{Cluster, PATIENCE, Setup, copy_dir, until},
@@ -69,7 +69,7 @@ fn large(i: usize) -> CampaignSpec {
 
 /// Imports large campaigns, and returns the client that did it.
 fn import(runtime: &Runtime, cluster: &Cluster, campaigns: usize) -> Client {
-    let client = Mode::counted().client(runtime, cluster.addresses(), ScoreRetries::default());
+    let client = Mode::counted().client(runtime, cluster.addresses());
     runtime.block_on(workload::import(&client, (0..campaigns).map(large)));
     client
 }

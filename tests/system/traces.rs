@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::{self, outcome_service_client::OutcomeServiceClient, score_service_client::ScoreServiceClient};
+use andante_api::v1::{self, outcome_service_client::OutcomeServiceClient, slate_service_client::SlateServiceClient};
 use andante_campaign::token::campaign_key;
 use andante_cluster::{BUCKETS, bucket_of};
 use andante_testkit::{
@@ -149,16 +149,8 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let uri = format!("http://{}", cluster.members[0].grpc);
     let channel = runtime.block_on(async { Channel::from_shared(uri).expect("an address").connect_lazy() });
-    let mut scores = ScoreServiceClient::new(channel.clone());
-    let candidates = campaigns.iter().map(|name| v1::Candidate { track_id: name.clone(), relevance: 1.0 });
-    let score = v1::ScoreRequest {
-        listener_id: "somebody".into(),
-        surface: "radio".into(),
-        market: "DE".into(),
-        candidates: candidates.collect(),
-        slots: 2,
-        ..Default::default()
-    };
+    let mut scores = SlateServiceClient::new(channel.clone());
+    let tracks: Vec<&str> = campaigns.iter().map(String::as_str).collect();
     let mut outcomes = OutcomeServiceClient::new(channel);
     let mut traces = (1_u128..).map(|i| format!("{i:032x}"));
     let terms = |status: v1::GetClusterStatusResponse| status.shards.iter().map(|shard| shard.term).collect::<Vec<_>>();
@@ -167,8 +159,11 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
         let before = terms(cluster.until_balanced());
         let score_trace = traces.next()?;
         let report_trace = traces.next()?;
-        let reply = runtime.block_on(scores.score(traced(&score_trace, score.clone()))).expect("a reply").into_inner();
-        let events: Vec<_> = reply.placements.into_iter().map(|placement| stream(placement.token)).collect();
+        let reply = runtime
+            .block_on(scores.build_slate(traced(&score_trace, andante_testkit::slates::request(&tracks))))
+            .expect("a reply")
+            .into_inner();
+        let events: Vec<_> = reply.placements().map(|placement| stream(&placement.token)).collect();
         let report = (events.len() == 2).then_some(v1::ReportRequest { events, ..Default::default() })?;
         let reported = runtime.block_on(outcomes.report(traced(&report_trace, report))).expect("a reply").into_inner();
         (terms(cluster.until_healthy()) == before).then(|| {
@@ -179,7 +174,7 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
 
     let tree = collector.tree(&score_trace, 2);
     assert_eq!(tree.nodes().len(), NODES, "{tree:#?}");
-    assert_eq!(tree.root["name"], "andante.v1.ScoreService/Score");
+    assert_eq!(tree.root["name"], "andante.v1.SlateService/BuildSlate");
     assert_eq!(tree.root["state"], "vendor=1");
     assert_eq!(tree.root["status"], "STATUS_CODE_UNSET");
     assert_eq!(tree.root["attributes"]["rpc.response.status_code"], "OK");

@@ -21,7 +21,7 @@ use andante_campaign::{
     token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES},
     version::Version,
 };
-use andante_client::{CallError, Client, Reported, ScoreRetries};
+use andante_client::{CallError, Client, Reported};
 use andante_cluster::env::Env;
 use andante_management::WriteError;
 use andante_server::node::{Node, NodeConfig};
@@ -31,7 +31,7 @@ use andante_testkit::{
     served::why,
     skip::or_skip,
 };
-use andante_tools::verify::MIN_STREAM_MS;
+use andante_tools::verify::{MIN_STREAM_MS, workload::request_for_slots};
 use serde_json::Value;
 use tokio::{runtime::Runtime, time::Instant};
 use tonic::Code;
@@ -135,13 +135,13 @@ async fn survives_in_cluster(client: &Client, name: &str) -> bool {
 
 #[test]
 fn a_rolling_upgrade_fails_no_request_and_raises_the_level_with_its_last_node() {
-    let mode = Mode::counted();
+    let mode = Mode { uses_slots: true, ..Mode::counted() };
     let runtime = Runtime::new().expect("a runtime");
     let mut cluster = Cluster::start(mode.setup(3).with_args(&AS_LEVEL_1));
     cluster.until_healthy();
-    let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+    let client = mode.client(&runtime, cluster.addresses());
     assert!(!runtime.block_on(survives_in_cluster(&client, "forgotten")), "level 1 forgets deletions");
-    let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
+    let mut load = Workload::start(&cluster, &mode);
 
     let change = ["cluster", "settings", "--set", "skew_margin_ms=8000"];
     for i in 0..3 {
@@ -213,15 +213,20 @@ impl Ranker {
 
     fn new(cluster: &Cluster, mode: &Mode) -> Self {
         let runtime = Runtime::new().expect("a runtime");
-        let client = |address| mode.client(&runtime, vec![address], ScoreRetries::default());
+        let client = |address| mode.client(&runtime, vec![address]);
         let clients: Vec<Client> = cluster.addresses().into_iter().map(client).collect();
         runtime.block_on(workload::import(&clients[0], [Self::spec()]));
         Self { clients, runtime, had_offers: level(cluster, 0) >= OFFERS }
     }
 
+    fn preview() -> v1::ScoreRequest {
+        v1::ScoreRequest { slots: 0, ..request_for_slots(workload::request([Self::CAMPAIGN])) }
+    }
+
     /// Gets a token from a request with a slot, before the cluster's level has risen.
     fn old_token(&self, node: usize) -> Vec<u8> {
-        let score = || self.runtime.block_on(self.clients[node].score(workload::request([Self::CAMPAIGN], 1)));
+        let score =
+            || self.runtime.block_on(self.clients[node].score(request_for_slots(workload::request([Self::CAMPAIGN]))));
         let token = until("a placement", || score().expect("scores").placements.pop()).token;
         let bytes = if self.had_offers { TOKEN_V2_BYTES } else { TOKEN_V1_BYTES };
         assert_eq!(token.len(), bytes, "every node can read the token");
@@ -229,7 +234,7 @@ impl Ranker {
     }
 
     fn offers(&self, node: usize) -> Result<Vec<v1::Offer>, CallError> {
-        let request = v1::ScoreRequest { offers: true, ..workload::request([Self::CAMPAIGN], 0) };
+        let request = v1::ScoreRequest { offers: true, ..Self::preview() };
         Ok(self.runtime.block_on(self.clients[node].score(request))?.offers)
     }
 
@@ -290,8 +295,7 @@ impl Ranker {
     /// Uses offers in the upgraded cluster, and bills a token from before the upgrade.
     fn use_upgraded_cluster(&self, old_token: &[u8]) {
         let new_token = || self.claimed_token(0, 1);
-        let with_history =
-            v1::ScoreRequest { history: Some(Default::default()), ..workload::request([Self::CAMPAIGN], 0) };
+        let with_history = v1::ScoreRequest { history: Some(Default::default()), ..Self::preview() };
         for client in &self.clients {
             let uses_history =
                 || self.runtime.block_on(client.score(with_history.clone())).expect("scores").used_history;
@@ -374,10 +378,10 @@ fn upgrade_from((released_level, commit): Release, is_held: bool) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let test = format!("the upgrade from level {released_level}");
     let Some(released) = or_skip(&test, unpack(commit, dir.path())) else { return };
-    let mode = Mode { program: released.clone(), ..Mode::counted() };
+    let mode = Mode { program: released.clone(), uses_slots: released_level < LEVEL_7.0, ..Mode::counted() };
     let mut cluster = mode.start(3);
     cluster.until_status("the released level", |status| status.feature_level == released_level);
-    let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
+    let mut load = Workload::start(&cluster, &mode);
     let ranker = Ranker::new(&cluster, &mode);
     let old_token = ranker.old_token(0);
     let mut switch = |cluster: &mut Cluster, i: usize, to_new: bool| {

@@ -13,7 +13,7 @@ use super::{
     setup::{SHARDS, Setup},
 };
 
-const OLDER: Shape = Shape { shards: SHARDS, workers: 3, pause: Duration::from_millis(150), offers: true };
+const OLDER: Shape = Shape { shards: SHARDS, workers: 3, pause: Duration::from_millis(150), uses_slots: false };
 
 pub(super) enum Load {
     Recommended(Arc<Recommended>),

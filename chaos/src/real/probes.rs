@@ -33,9 +33,12 @@ impl Probes {
         join_all((0..self.clients.len()).map(|node| self.ask(node))).await;
     }
 
-    /// Asks a node for one score.
+    /// Asks a node for one slate.
     pub(super) async fn score(&self, node: usize) -> Result<(), String> {
-        workload::score(&self.clients[node], workload::request(0..CAMPAIGNS, 0)).await.map(drop)
+        // No boost moves these tracks into the slate, so a probe reserves no money.
+        let mut request = workload::request(0..CAMPAIGNS);
+        request.relevances[..CAMPAIGNS].fill(0.1);
+        workload::place(&self.clients[node], &request).await.map(drop)
     }
 
     async fn ask(&self, node: usize) {

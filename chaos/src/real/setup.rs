@@ -12,9 +12,9 @@ pub(super) const SHARDS: u32 = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Flow {
-    /// The recommended set-up, with slates, a prepaid owner, an opt-in and a serve-only node.
+    /// A prepaid label, an opt-in and a serve-only node.
     Recommended,
-    /// A cluster without terms or limits, and requests for slots and offers without a slate length.
+    /// Campaigns that staff have booked, without a label, credit or a register.
     Older,
 }
 

@@ -357,7 +357,8 @@ mod tests {
         finish(&mut counted, count, 30);
         assert!(!raise.draw(&mut advance, &lowered, NOW_MS) && !raise.draw(&mut advance, &counted, NOW_MS));
 
-        let (mut raises, mut reservations) = (1, 1);
+        let mut raises = 1;
+        let mut reservations = 1;
         loop {
             if !raise.draw(&mut advance, &record, NOW_MS) {
                 let Ok(next) = raise.reserve_ahead(&mut record, NOW_MS, Some(advance), u64::MAX) else { break };

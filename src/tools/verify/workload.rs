@@ -1,4 +1,4 @@
-//! Load for tests with real processes: scores whose placements are all billed, and a final audit of the ledgers.
+//! Load for tests with real processes: slates whose placements are all billed, and a final audit of the ledgers.
 //!
 //! The workers ask for campaigns with more money than a test can spend. One more task spends small budgets, one after
 //! the other, so that a budget is about to run out whenever a fault happens.
@@ -7,7 +7,7 @@ use std::{
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -17,7 +17,6 @@ use andante_client::{CallError, Client};
 use andante_cluster::env::{Clock as _, SystemClock};
 use parking_lot::Mutex;
 use tokio::{
-    sync::RwLock,
     task::JoinSet,
     time::{Instant, sleep},
 };
@@ -42,8 +41,16 @@ const SMALL_REQUESTS_MAX: usize = 50;
 const CAMPAIGNS_PER_SHARD: usize = 4;
 /// The candidates of a worker's request.
 const CANDIDATES: usize = 12;
-/// The placements that a request asks for, and the offers that are claimed from one reply.
-const SLOTS: u32 = 3;
+/// The placements that a worker's request can get.
+const PLACEMENTS: usize = 3;
+/// With this many unpromoted tracks for each promoted one, the default limits never lower a boost.
+const UNPROMOTED_PER_TRACK: usize = 5;
+/// The relevances of a track that just misses the slate, and of one that no boost moves into it.
+const NEAR_RELEVANCE: f64 = 0.999;
+const FAR_RELEVANCE: f64 = 0.1;
+
+/// The listeners so far. Each request has a new one, so that no frequency cap is reached.
+static LISTENERS: AtomicU64 = AtomicU64::new(0);
 
 /// The name of a campaign, and of its only track.
 pub fn name(campaign: usize) -> String {
@@ -73,24 +80,46 @@ fn small_spec(campaign: usize) -> v1::CampaignSpec {
     v1::CampaignSpec { budget_micros: SMALL_DELIVERIES * PRICE_MICROS, hold_ms: 60 * MINUTE_MS, ..spec(campaign) }
 }
 
-/// A request for the tracks of some campaigns, and for at most `slots` placements.
-pub fn request(campaigns: impl IntoIterator<Item = usize>, slots: u32) -> v1::ScoreRequest {
-    let candidates: Vec<_> =
-        campaigns.into_iter().map(|i| v1::Candidate { track_id: name(i), relevance: 1.0 }).collect();
-    v1::ScoreRequest {
-        listener_id: "listener".into(),
+/// A new listener's request for a slate, which the tracks of these campaigns just miss.
+pub fn request(campaigns: impl IntoIterator<Item = usize>) -> v1::BuildSlateRequest {
+    let mut track_ids: Vec<String> = campaigns.into_iter().map(name).collect();
+    let mut relevances = vec![NEAR_RELEVANCE; track_ids.len()];
+    let length = UNPROMOTED_PER_TRACK * track_ids.len();
+    for rank in 0..length {
+        track_ids.push(format!("unpromoted-{rank}"));
+        relevances.push(1.0);
+    }
+    v1::BuildSlateRequest {
+        listener_id: format!("listener-{}", LISTENERS.fetch_add(1, Ordering::Relaxed)),
         surface: "radio".into(),
         market: "DE".into(),
-        slots: slots.min(candidates.len() as u32),
-        candidates,
+        slate_length: length as u32,
+        track_ids,
+        relevances,
         ..Default::default()
     }
 }
 
-/// A packed request for offers.
-fn request_offers(campaigns: impl IntoIterator<Item = usize>) -> v1::ScoreRequest {
-    let track_ids: Vec<String> = campaigns.into_iter().map(name).collect();
-    v1::ScoreRequest { offers: true, relevances: vec![1.0; track_ids.len()], track_ids, ..request([], 0) }
+/// The same request for slots, which is all that the earliest releases can answer.
+pub fn request_for_slots(request: v1::BuildSlateRequest) -> v1::ScoreRequest {
+    let mut candidates = Vec::new();
+    for (track_id, relevance) in request.track_ids.into_iter().zip(request.relevances) {
+        if relevance == NEAR_RELEVANCE {
+            candidates.push(v1::Candidate { track_id, relevance: 1.0 });
+        }
+    }
+    let v1::BuildSlateRequest { listener_id, surface, market, .. } = request;
+    v1::ScoreRequest { listener_id, surface, market, slots: candidates.len() as u32, candidates, ..Default::default() }
+}
+
+/// Requests a slate, and returns its placements.
+///
+/// # Errors
+/// The call failed, or its reply lacks shards.
+pub async fn place(client: &Client, request: &v1::BuildSlateRequest) -> Result<Vec<v1::Placement>, String> {
+    let slate = client.request_slate(request).await.map_err(|error| format!("slate: {error}"))?;
+    check_coverage(slate.coverage.as_ref())?;
+    Ok(slate.placements().chain(&slate.held_out).cloned().collect())
 }
 
 /// Sends a score request.
@@ -99,8 +128,13 @@ fn request_offers(campaigns: impl IntoIterator<Item = usize>) -> v1::ScoreReques
 /// The call failed, or its reply lacks shards.
 pub async fn score(client: &Client, request: v1::ScoreRequest) -> Result<v1::ScoreResponse, String> {
     let reply = client.score(request).await.map_err(|error| format!("score: {error}"))?;
-    match &reply.coverage {
-        Some(coverage) if coverage.missing.is_empty() => Ok(reply),
+    check_coverage(reply.coverage.as_ref())?;
+    Ok(reply)
+}
+
+fn check_coverage(coverage: Option<&v1::Coverage>) -> Result<(), String> {
+    match coverage {
+        Some(coverage) if coverage.missing.is_empty() => Ok(()),
         Some(coverage) => Err(format!("score: the reply lacks {:?}", coverage.missing)),
         None => Err("score: the reply has no coverage".into()),
     }
@@ -120,11 +154,11 @@ pub struct Shape {
     pub workers: usize,
     /// A worker's pause before each request.
     pub pause: Duration,
-    /// Whether half of the requests ask for offers, which needs feature level 4. All others ask for slots.
-    pub offers: bool,
+    /// Whether the requests ask for slots, because some nodes run a release without `BuildSlate`.
+    pub uses_slots: bool,
 }
 
-/// One score request, together with the claim and the report that followed it.
+/// One request for a slate, together with the report that followed it.
 #[derive(Debug, Clone)]
 pub struct Play {
     /// When the score request was sent.
@@ -143,12 +177,12 @@ pub struct Play {
 
 /// The load and its record.
 pub struct Workload {
-    /// A task holds the read lock for each request, so that replacing the client waits for the requests in flight.
-    client: RwLock<Client>,
+    client: Client,
     billings: Billings,
     plays: Mutex<Vec<Play>>,
     tasks: Mutex<JoinSet<()>>,
     stop: AtomicBool,
+    uses_slots: bool,
 }
 
 impl Workload {
@@ -161,11 +195,12 @@ impl Workload {
         let imported = client.import_campaigns(specs.clone().into(), |_| {}).await?;
         anyhow::ensure!(imported.failed == 0, "campaigns could not be created: {:?}", imported.failures);
         let load = Arc::new(Self {
-            client: client.into(),
+            client,
             billings: Billings::new(specs),
             plays: Mutex::default(),
             tasks: Mutex::default(),
             stop: false.into(),
+            uses_slots: shape.uses_slots,
         });
         let mut tasks = JoinSet::new();
         for worker in 0..shape.workers {
@@ -174,11 +209,6 @@ impl Workload {
         tasks.spawn(load.clone().spend_small_budgets());
         *load.tasks.lock() = tasks;
         Ok(load)
-    }
-
-    /// Replaces the client, once the requests in flight have ended.
-    pub async fn set_client(&self, client: Client) {
-        *self.client.write().await = client;
     }
 
     /// The number of acknowledged billings so far.
@@ -202,7 +232,7 @@ impl Workload {
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.join_all().await;
         if let Some(spent) = self.spent_campaign() {
-            self.play(request([spent], SLOTS), false).await;
+            self.play(request([spent]), false).await;
         }
     }
 
@@ -221,13 +251,14 @@ impl Workload {
             if !shape.pause.is_zero() {
                 sleep(shape.pause).await;
             }
-            // The campaigns with the most streams win every contest for slots. Some requests therefore have no contest,
-            // so that all campaigns and shards get billings.
-            let round = turn / shape.workers;
-            let count = if round.is_multiple_of(2) { CANDIDATES } else { SLOTS as usize };
-            let campaigns = (0..count).map(|i| (turn * 7 + i * busy / CANDIDATES) % busy);
-            let offers = shape.offers && round % 4 >= 2;
-            self.play(if offers { request_offers(campaigns) } else { request(campaigns, SLOTS) }, true).await;
+            let mut campaigns = (0..CANDIDATES).map(|i| (turn * 7 + i * busy / CANDIDATES) % busy);
+            let mut request = request(campaigns.by_ref().take(PLACEMENTS));
+            // The other candidates make the request concern more shards.
+            for far in campaigns {
+                request.track_ids.push(name(far));
+                request.relevances.push(FAR_RELEVANCE);
+            }
+            self.play(request, true).await;
         }
     }
 
@@ -239,7 +270,7 @@ impl Workload {
                 }
                 sleep(SMALL_PAUSE).await;
                 // The two campaigns before the newest one are still asked for, although their money is gone.
-                self.play(request((newest - 2).max(SMALL.start)..=newest, SLOTS), false).await;
+                self.play(request((newest - 2).max(SMALL.start)..=newest), false).await;
             }
         }
     }
@@ -248,21 +279,20 @@ impl Workload {
         self.billings.of(&name(small)).acked >= SMALL_DELIVERIES
     }
 
-    /// Sends one score, claims its first offers, bills the placements, and records what happened.
-    async fn play(&self, request: v1::ScoreRequest, ample: bool) {
-        let client = self.client.read().await;
+    /// Requests one slate, bills its placements, and records what happened.
+    async fn play(&self, request: v1::BuildSlateRequest, ample: bool) {
+        let client = &self.client;
         let begun = Instant::now();
         let mut play = Play { begun, ended: begun, score_latency: None, billed: 0, empty: false, failure: None };
         let result = async {
-            let reply = score(&client, request.clone()).await?;
-            play.score_latency = Some(begun.elapsed());
-            let placements = if request.offers {
-                self.billings.claim(&client, &request, reply, SLOTS as usize).await?
+            let placements = if self.uses_slots {
+                score(client, request_for_slots(request)).await?.placements
             } else {
-                reply.placements
+                place(client, &request).await?
             };
+            play.score_latency = Some(begun.elapsed());
             play.empty = ample && placements.is_empty();
-            self.billings.bill(&client, placements, &mut play.billed).await
+            self.billings.bill(client, placements, &mut play.billed).await
         };
         play.failure = result.await.err();
         play.ended = Instant::now();

@@ -4,21 +4,8 @@ use std::collections::BTreeMap;
 
 use andante_api::v1;
 
-use andante_testkit::served::{Served, TIMEOUT, score_request, spec};
-
-/// Asks for a track until it is placed and the decisions of all its campaigns pass the test. Returns the winner.
-async fn place(served: &Served, track: &str, counts: impl Fn(&v1::CampaignDecision) -> bool) -> String {
-    let placed = async {
-        loop {
-            let request = v1::ScoreRequest { explain: true, ..score_request(track, 1) };
-            let mut answer = served.score().score(request).await.expect("scores").into_inner();
-            if let Some(placement) = answer.placements.pop().filter(|_| answer.decisions.iter().all(&counts)) {
-                return placement.campaign;
-            }
-        }
-    };
-    tokio::time::timeout(TIMEOUT, placed).await.expect("a placement")
-}
+use andante_testkit::served::{Served, spec};
+use andante_virtual_time::wait_a_moment;
 
 /// The placements of each campaign for the track that they share.
 async fn shares(served: &Served, campaigns: &[&str], placements: u32) -> BTreeMap<String, u32> {
@@ -26,12 +13,13 @@ async fn shares(served: &Served, campaigns: &[&str], placements: u32) -> BTreeMa
     // Pacing needs a few steps to raise its scores. Each campaign takes them on a track of its own, because it may never
     // win the shared one.
     for campaign in campaigns {
-        seen.insert(place(served, campaign, |decision| decision.score > 0.9).await, 0);
+        while served.place(campaign).await.score <= 0.9 {
+            wait_a_moment().await;
+        }
+        seen.insert((*campaign).to_owned(), 0);
     }
-    // How long a campaign waits for its next allowance depends on the disk.
-    let has_tokens = |decision: &v1::CampaignDecision| decision.reason() != v1::DecisionReason::NoAllowance;
     for _ in 0..placements {
-        *seen.entry(place(served, "shared", has_tokens).await).or_default() += 1;
+        *seen.entry(served.place("shared").await.campaign).or_default() += 1;
     }
     seen
 }

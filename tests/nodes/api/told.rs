@@ -4,7 +4,10 @@ use andante_api::v1::{self, BillableKind, CampaignPhase, CampaignState, OutcomeK
 use andante_virtual_time::wait_a_moment;
 use tonic::{Status, Streaming};
 
-use andante_testkit::served::{Served, TIMEOUT, fields, score_request, spec};
+use andante_testkit::{
+    served::{Served, TIMEOUT, fields, spec},
+    slates,
+};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -29,28 +32,24 @@ async fn pause(served: &Served) -> v1::Campaign {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_track_from_two_generators_is_scored_twice_and_placed_once() {
+async fn a_track_from_two_generators_is_placed_once() {
     let served = Served::start().await;
     served.create(spec("c1")).await;
     let candidate = |(track_id, relevance): (&str, f64)| v1::Candidate { track_id: track_id.into(), relevance };
-    let request = v1::ScoreRequest {
-        candidates: [("track-c1", 0.1), ("another", 0.5), ("track-c1", 0.5)].map(candidate).into(),
-        ..score_request("track-c1", 3)
-    };
+    let candidates = [("track-c1", 0.1), ("another", 0.5), ("a third", 0.5), ("track-c1", 0.499)].map(candidate).into();
+    let request = v1::BuildSlateRequest { candidates, slate_length: 2, ..slates::request(&[]) };
     let placed = async {
         loop {
-            let answer = served.score().score(request.clone()).await.expect("scores").into_inner();
-            if !answer.placements.is_empty() {
-                return answer;
+            let slate = served.slates().build_slate(request.clone()).await.expect("builds").into_inner();
+            if slate.placements().next().is_some() {
+                return slate;
             }
             wait_a_moment().await;
         }
     };
-    let answer = tokio::time::timeout(TIMEOUT, placed).await.expect("a placement");
-    let tracks: Vec<&str> = answer.scores.iter().map(|score| score.track_id.as_str()).collect();
-    assert_eq!(tracks, ["track-c1", "another", "track-c1"]);
-    assert_eq!(answer.scores[0], answer.scores[2]);
-    assert_eq!(answer.placements.len(), 1);
+    let slate = tokio::time::timeout(TIMEOUT, placed).await.expect("a placement");
+    let tracks: Vec<(&str, f64)> = slate.tracks.iter().map(|track| (&*track.track_id, track.relevance)).collect();
+    assert_eq!(tracks, [("another", 0.5), ("track-c1", 0.499)]);
     served.stop().await;
 }
 
@@ -145,8 +144,8 @@ async fn what_can_never_match_is_refused_with_what_to_write() {
 #[tokio::test(start_paused = true)]
 async fn the_final_ledger_of_a_deleted_campaign_can_be_read() {
     let served = Served::start().await;
-    // It is removed when its last token is settled.
-    served.create(v1::CampaignSpec { budget_micros: 1_000, ..spec("c1") }).await;
+    // Without a late window, it is removed when its last token is settled.
+    served.create(v1::CampaignSpec { budget_micros: 1_000, late_window_ms: Some(0), ..spec("c1") }).await;
     let token = served.place("track-c1").await.token;
     let delete = v1::DeleteCampaignRequest { name: "c1".into(), ..Default::default() };
     served.campaign().delete_campaign(delete).await.expect("deletes");

@@ -60,23 +60,21 @@ async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_i
     log.next().await.expect("starts");
     let measured = v1::ClaimRequest { hold_out_share: 0.1, ..Default::default() };
     let claimed = claim(&served, "a", "anna", measured).await.1;
-    let slot = served.place("track-a").await;
+    let plain = served.place("track-a").await;
     let id = &*claimed.placement_id;
     let unplayed = served.place("track-a").await;
-    for placement in [&claimed, &slot] {
+    for placement in [&claimed, &plain] {
         assert_eq!(placement_id(&placement.token).as_ref(), Some(&placement.placement_id));
         let reported = client.report(streamed(&placement.token).events).await.expect("reports").remove(0);
         assert_eq!((reported.status, &reported.placement_id), (OutcomeStatus::Billed, &placement.placement_id));
     }
     let mut claims = Vec::<v1::ClaimRecord>::new();
-    let mut slots = Vec::<String>::new();
-    while !slots.contains(&slot.placement_id) {
+    while claims.len() < 2 {
         let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
         claims.extend(message.claims.into_iter().filter(|claim| !claim.placement_id.is_empty()));
-        slots.extend(message.decisions.into_iter().flat_map(|decision| decision.bids).map(|bid| bid.placement_id));
     }
     let logged: Vec<_> = claims.iter().map(|one| (&*one.placement_id, one.measures_lift, one.hold_out_share)).collect();
-    assert_eq!(logged, [(id, true, 0.1)]);
+    assert_eq!(logged[..2], [(id, true, 0.1), (&*plain.placement_id, false, 0.0)]);
 
     // An id cannot bill, even with the rest of another token.
     let forged = [&unplayed.token[..54], &claimed.token[54..]].concat();
@@ -95,7 +93,7 @@ async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_i
     let wrong: Vec<String> = mistyped.chain([foreign, id[..67].into(), id[..37].into(), String::new()]).collect();
     let statuses = reverse_by_id(&client, &wrong.iter().map(String::as_str).collect::<Vec<_>>()).await;
     assert_eq!(statuses, vec![ReversalStatus::InvalidToken; wrong.len()]);
-    let both = v1::ReverseRequest { tokens: vec![slot.token], placement_ids: vec![id.into()], reason: "r".into() };
+    let both = v1::ReverseRequest { tokens: vec![plain.token], placement_ids: vec![id.into()], reason: "r".into() };
     assert_eq!(fields(served.outcome().reverse(both).await), ["placement_ids"]);
 
     let sold = v1::UpdateCampaignRequest {
@@ -246,8 +244,7 @@ async fn the_decision_log_says_what_each_bid_needed_and_how_likely_it_was_to_win
     log.next().await.expect("starts");
     let candidates = [("top", 1.0), ("last", 0.9), ("near", 0.75), ("far", 0.1)];
     let candidates = candidates.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
-    let request = v1::ScoreRequest { offers: true, slate_length: 2, candidates, ..score_request("", 0) };
-    served.node.router().score(&request, Instant::now() + TIMEOUT).await;
+    slates::build(&served.node, &v1::BuildSlateRequest { slate_length: 2, candidates, ..slates::request(&[]) }).await;
     let mut bids = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error").decisions.remove(0).bids;
     bids.sort_by_key(|bid| bid.candidate);
     let rounded = |figure: Option<f64>| figure.map(|figure| (figure * 1e3).round() / 1e3);
@@ -273,9 +270,8 @@ async fn a_bid_that_would_displace_its_own_track_is_no_rival_in_the_decision_log
     let candidates = candidates.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
     // A skipped track has no protection.
     let skipped_track_ids = vec!["last".into()];
-    let request =
-        v1::ScoreRequest { offers: true, slate_length: 1, candidates, skipped_track_ids, ..score_request("", 0) };
-    served.node.router().score(&request, Instant::now() + TIMEOUT).await;
+    let request = v1::BuildSlateRequest { slate_length: 1, candidates, skipped_track_ids, ..slates::request(&[]) };
+    slates::build(&served.node, &request).await;
     let bids = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error").decisions.remove(0).bids;
     let percent = |candidate| Some((bids.iter().find(|bid| bid.candidate == candidate)?.probability? * 100.0).round());
     assert_eq!([1, 2].map(percent), [Some(0.0), Some(100.0)], "{bids:?}");

@@ -21,7 +21,7 @@ use andante_cluster::{
 };
 use andante_management::{CampaignView, WriteError};
 use andante_server::node::{Node, NodeConfig};
-use andante_testkit::campaign;
+use andante_testkit::{campaign, slates};
 use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 use tokio::time::Instant;
 
@@ -127,18 +127,21 @@ impl Fixture {
         self.node.router().score(request, self.deadline()).await
     }
 
-    /// Requests scores until there is a placement. A slot needs an allowance, which takes a tick to arrive.
-    pub(crate) async fn place(&self, request: &v1::ScoreRequest) -> v1::Placement {
-        let placed = async {
-            loop {
-                let ticks = self.ticks();
-                if let Some(placement) = self.score(request).await.placements.pop() {
-                    return placement;
-                }
-                self.tick_after(ticks).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(30), placed).await.expect("a placement within 30 s")
+    pub(crate) async fn set_currency(&self) {
+        let euro = "EUR".to_owned().try_into().expect("a currency");
+        self.node
+            .change_cluster_settings(|settings| settings.currency = euro, None, self.deadline())
+            .await
+            .expect("changes");
+    }
+
+    /// The placements of one slate.
+    pub(crate) async fn placements(&self, request: &v1::BuildSlateRequest) -> Vec<v1::Placement> {
+        slates::placements(&self.node, request).await
+    }
+
+    pub(crate) async fn place(&self, request: &v1::BuildSlateRequest) -> v1::Placement {
+        slates::place(&self.node, request).await
     }
 
     /// Lets a second pass at each check until the condition holds.
@@ -218,16 +221,16 @@ async fn try_start(stores: Arc<MemoryStores>, clock: Arc<MovedClock>, data_dir: 
     Node::start(env, NodeConfig { shards: Some(2), settings, ..NodeConfig::new(data_dir) }).await
 }
 
-pub(crate) fn request(track: &str, slots: u32) -> v1::ScoreRequest {
-    v1::ScoreRequest {
-        request_id: "r".into(),
-        listener_id: "somebody".into(),
-        surface: "radio".into(),
-        market: "DE".into(),
-        candidates: vec![v1::Candidate { track_id: track.into(), relevance: 1.0 }],
-        slots,
-        ..Default::default()
-    }
+/// A returning listener's request for a slate, which this track just misses.
+pub(crate) fn request(track: &str) -> v1::BuildSlateRequest {
+    v1::BuildSlateRequest { market: "DE".into(), ..slates::request_of("somebody", track) }
+}
+
+/// A request for scores that cannot be billed.
+pub(crate) fn preview(track: &str) -> v1::ScoreRequest {
+    let candidates = vec![v1::Candidate { track_id: track.into(), relevance: 1.0 }];
+    let v1::BuildSlateRequest { listener_id, surface, market, .. } = request(track);
+    v1::ScoreRequest { listener_id, surface, market, candidates, ..Default::default() }
 }
 
 pub(crate) fn events(events: &[(&[u8], OutcomeKind, u64)]) -> v1::ReportRequest {

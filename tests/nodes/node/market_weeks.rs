@@ -2,7 +2,7 @@
 
 use andante_api::v1::ScoreRequest;
 
-use super::fixture::{Fixture, request};
+use super::fixture::{Fixture, preview, request};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -20,8 +20,8 @@ async fn requests_for_placements_are_remembered_by_market_when_their_node_is_gon
     let fixture = fixture.restart().await;
     assert!(known(&fixture).is_empty());
 
-    fixture.score(&request("track", 1)).await;
-    fixture.score(&ScoreRequest { market: "SE".into(), ..request("track", 0) }).await;
+    fixture.placements(&request("track")).await;
+    fixture.score(&ScoreRequest { market: "SE".into(), ..preview("track") }).await;
     fixture.clock.pass(HOUR_MS / 2);
     let fixture = fixture.restart().await;
     assert_eq!(known(&fixture), ["DE"], "nobody asked for placements in SE");

@@ -36,8 +36,8 @@ async fn a_label_reads_its_journal_in_pages_without_the_reasons_of_the_seller() 
     let served = guarded().await;
     let operator = Caller::operator(&served);
     let seller = operator.with_token(Role::Seller, &[]).await.expect("creates");
-    let label = operator.with_token(Role::Reader, &["label"]).await.expect("creates");
     seller.call::<_, ()>(Method::SetTerms, limit("label", 5)).await.expect("sets");
+    let label = operator.with_token(Role::Reader, &["label"]).await.expect("creates");
     seller.call::<_, ()>(Method::RecordPayment, payment("label", 1)).await.expect("pays");
     for _ in 0..2 {
         let suspension = v1::SetSuspensionRequest { owner: "label".into(), suspended: true, reason: "overdue".into() };
@@ -153,7 +153,7 @@ async fn payments_on_all_nodes_count_once_and_every_node_obeys_and_lists_them_at
 async fn a_checklist_shows_a_label_the_traffic_of_its_own_tracks_only() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
-    let label = operator.with_token(Role::Campaign, &["label"]).await.expect("creates");
+    let label = operator.trusted_label(&["label"]).await;
     label.create(spec("a")).await;
     for (owner, is_hidden) in [("label", false), ("rival", true)] {
         let tracks =

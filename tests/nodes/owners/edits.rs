@@ -67,6 +67,7 @@ async fn all_four_paths_give_the_same_verdict_on_new_and_on_changed_campaigns() 
     operator.set_terms("label", OwnerTerms { min_price_micros: Some(10_000), ..OwnerTerms::default() }).await;
     let block = v1::BlockTrackRequest { track_id: "disputed".into(), reason: "rights".into(), ..Default::default() };
     operator.call::<_, ()>(Method::BlockTrack, block).await.expect("blocks");
+    operator.set_terms("label", OwnerTerms { credit_limit_micros: Some(-1), ..OwnerTerms::default() }).await;
     let plain = CampaignSpec { end_ms: served.node.now_ms() + 30 * 86_400_000, ..bare("plain", 100) };
     let with = |change: fn(&mut CampaignSpec)| {
         let mut spec = plain.clone();

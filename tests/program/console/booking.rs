@@ -22,9 +22,8 @@ fn a_label_books_ends_and_opts_in_once_however_often_a_form_is_sent() {
         "track_id,title,artist,owner\nfj-1,Vinter,Mörk Älv,fjord\nfj-2,Is,Mörk Älv,fjord\not-1,Mörk,Älvan,other\n";
     std::fs::write(&register, tracks).expect("the folder can be written");
     node.run(&format!("track import {}", register.display()));
-    node.run("owner set-terms --default");
     node.run("campaign create catalogue-1 --owner other --track ot-1 --budget 5.00 --price 0.02 --end +2h");
-    let label = node.log_in(&node.run("access token create label --role campaign --owner fjord"));
+    let label = node.log_in(&node.run("owner add fjord --set credit-limit=1000.00"));
 
     let found = label.get("/campaigns/new?find=mork+alv").body;
     assert!(found.contains("Add Vinter") && !found.contains("ot-1"), "{found}");
@@ -49,6 +48,7 @@ fn a_label_books_ends_and_opts_in_once_however_often_a_form_is_sent() {
     assert_eq!(label.get("/campaign/end?name=catalogue-1").status, 404);
 
     let preview = "/catalogue/change?do=add&by=mork+alv";
+    node.run("cluster settings --set listener_cost_limit=0");
     for (reason, remedy) in [
         ("terms do not allow opt-ins", "owner set-terms fjord --set max-opt-in-tracks=10"),
         ("need a limit on listener cost", "cluster settings --set listener_cost_limit=0.01"),

@@ -34,7 +34,7 @@ fn walk(visitor: &Visitor) -> BTreeSet<String> {
 #[test]
 fn every_link_opens_for_an_operator_and_for_a_label() {
     let node = Guarded::start();
-    let label = node.run("owner add northlight");
+    let label = node.run("owner add northlight --set credit-limit=500");
     node.run("campaign create spring --owner northlight --track a,b --budget 500 --price 0.02 --end +3d");
     node.run("cluster cordon 1");
     let of_operator = walk(&node.log_in(&node.operator));

@@ -4,6 +4,7 @@ use andante_testkit::cluster::until;
 use serde_json::Value;
 
 use super::{Guarded, http::Visitor};
+use crate::common::slate;
 
 /// The text of a page without its folded sections.
 pub(super) fn unfolded(visitor: &Visitor, target: &str) -> String {
@@ -31,10 +32,7 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
     node.run(&format!("campaign import {}", sheet.display()));
     node.run("track block fj-3 --reason disputed");
     node.run("owner set-terms fjord --set min-price=0.02");
-    let token = until("a placement", || {
-        let reply = json("score --listener l --market SE --candidate fj-2:0.9 --slots 1");
-        reply["placements"][0]["token"].as_str().map(str::to_owned)
-    });
+    let token = until("a placement", || slate::token(&json(&slate::command("fj-2"))));
     node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {token}"));
     let label = node.log_in(&node.run("access token create label --role campaign --owner fjord"));
 

@@ -4,6 +4,7 @@ use andante_testkit::cluster::until;
 use serde_json::Value;
 
 use super::{Guarded, booking::hidden, http::Visitor, results::unfolded};
+use crate::common::slate;
 
 /// Sends a form, and returns the confirmation of its review.
 fn review(visitor: &Visitor, path: &str, form: &str) -> String {
@@ -20,7 +21,7 @@ fn text(visitor: &Visitor, target: &str) -> String {
 #[test]
 fn each_form_needs_its_review_counts_once_and_undoes_no_later_change() {
     let node = Guarded::start();
-    node.run("cluster setup --currency EUR --yes");
+    node.run("cluster setup --currency EUR");
     let seller = node.log_in(&node.run("access token create sales --role seller"));
     let json = |line: &str| serde_json::from_str::<Value>(&node.run(&format!("{line} --json"))).expect("JSON");
     let owner = || json("owner get fjord")["owner"].clone();
@@ -31,7 +32,7 @@ fn each_form_needs_its_review_counts_once_and_undoes_no_later_change() {
     assert!(second.contains("already done") && !second.contains("andante_"), "{second}");
     let token = first.split_once("<code>").and_then(|(_, rest)| rest.split('<').next()).expect("a token");
     let label = node.log_in(token);
-    assert!(seller.post("/owners/new", "name=Fjord&step=review").body.contains("nearly matches the known owner"));
+    assert!(seller.post("/owners/new", "name=fjrod&step=review").body.contains("nearly matches the known owner"));
 
     let account = "/owner/account";
     let pay = |amount: &str| review(&seller, account, &format!("name=fjord&do=payment&reference=i-1&amount={amount}"));
@@ -48,10 +49,9 @@ fn each_form_needs_its_review_counts_once_and_undoes_no_later_change() {
         let shown = text(visitor, "/owner/account?name=fjord");
         assert!(shown.contains("Balance -127.34 EUR") && shown.contains("Free credit 227.34 EUR"), "{shown}");
     }
-    for (path, form) in [(account, &credit), ("/owners/new", &add), ("/terms", &add), ("/setup", &add)] {
+    for (path, form) in [(account, &credit), ("/owners/new", &add), ("/terms", &add)] {
         assert_eq!(label.post(path, form).status, 403, "{path}");
     }
-    assert_eq!(seller.post("/setup", "decline=backup").status, 403);
 
     let opened = hidden(&seller.get("/terms?name=fjord"));
     node.run("owner set-terms fjord --set min-price=0.05 --set own-tracks-only=true");
@@ -84,17 +84,14 @@ fn each_form_needs_its_review_counts_once_and_undoes_no_later_change() {
 fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
     let node = Guarded::start();
     let json = |line: &str| serde_json::from_str::<Value>(&node.run(&format!("{line} --json"))).expect("JSON");
-    node.run("cluster settings --set currency=EUR --set late_window_ms=7d");
+    node.run("cluster setup --currency EUR");
     node.run("campaign create paid --owner fjord --track a --budget 500 --price 0.375 --end +2h");
     node.run("campaign create free --owner fjord --track b --goal-plays 5000 --end +2h");
     node.run("campaign create later --owner only-booked --track c --budget 5 --price 1 --start +90d --end +99d");
     node.run("owner set-credit just-signed 5000.00");
     let mut tokens = Vec::new();
     for track in ["a", "a", "a", "b", "b"] {
-        tokens.push(until("a placement", || {
-            let reply = json(&format!("score --listener l --market SE --candidate {track}:0.9 --slots 1"));
-            reply["placements"][0]["token"].as_str().map(str::to_owned)
-        }));
+        tokens.push(until("a placement", || slate::token(&json(&slate::command_for("l", track)))));
     }
     node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {}", tokens.join(" ")));
     node.run(&format!("reverse --reason fraud -- {}", tokens[0]));

@@ -42,7 +42,12 @@ impl Node {
         let setup = Setup::new(program, 1, 1).with_args(&["--set", "settings.score_deadline_ms=60000"]);
         let cluster = Cluster::start(setup);
         cluster.until_healthy();
-        Self(cluster)
+        let node = Self(cluster);
+        if program_to_record().is_none() {
+            // The answers are compared under the settings with which the released programs gave them.
+            node.run("cluster settings --set late_window_ms=0 --set listener_cost_limit=0 --set frequency_cap=0");
+        }
+        node
     }
 
     /// Writes a file below the folder in which the commands run.

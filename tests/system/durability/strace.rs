@@ -1,7 +1,6 @@
 //! A trace of a node's system calls shows that no report is answered before its effect is on the disk.
 
 use andante_api::v1::OutcomeStatus;
-use andante_client::ScoreRetries;
 use andante_testkit::{
     cluster::{Cluster, until},
     inject::strace,
@@ -15,7 +14,7 @@ use super::{
 };
 use crate::common::{
     Mode,
-    workload::{import, request, score, spec, stream},
+    workload::{import, place, request, spec, stream},
 };
 
 /// Every call that can carry a request, a reply or a log entry, and the syncs.
@@ -46,11 +45,11 @@ pub(super) fn trace_reports(node: &mut Cluster) -> Verdict {
     let pid = node.members[0].pid().expect("the node runs");
 
     let runtime = Runtime::new().expect("a runtime");
-    let client = Mode::counted().client(&runtime, node.addresses(), ScoreRetries::default());
+    let client = Mode::counted().client(&runtime, node.addresses());
     runtime.block_on(import(&client, (0..CAMPAIGNS).map(spec)));
     let mut tokens = Vec::new();
     until("enough placements", || {
-        let placements = runtime.block_on(score(&client, request(0..CAMPAIGNS, CAMPAIGNS as u32))).expect("a reply");
+        let placements = runtime.block_on(place(&client, &request(0..CAMPAIGNS))).expect("a reply");
         tokens.extend(placements.into_iter().map(|placement| placement.token));
         (tokens.len() >= ONE_BY_ONE + AT_ONCE).then_some(())
     });

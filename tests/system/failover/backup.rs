@@ -1,13 +1,12 @@
 //! The command line backs up a cluster under load and restores the backup into a cluster of another size.
 
 use andante_api::v1::OutcomeStatus;
-use andante_client::ScoreRetries;
 use andante_testkit::cluster::until;
 use tokio::runtime::Runtime;
 
 use crate::common::{
     Mode, Workload,
-    workload::{CAMPAIGNS, import, request, score, spec, stream},
+    workload::{CAMPAIGNS, import, place, request, spec, stream},
 };
 
 /// The campaigns that get no traffic, in addition to those of the workload.
@@ -19,11 +18,11 @@ fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
     let mode = Mode::counted();
     let runtime = Runtime::new().expect("a runtime");
     let old = mode.start(3);
-    let client = mode.client(&runtime, old.addresses(), ScoreRetries::default());
+    let client = mode.client(&runtime, old.addresses());
     runtime.block_on(import(&client, (CAMPAIGNS..CAMPAIGNS + QUIET_CAMPAIGNS).map(spec)));
-    let load = Workload::start(&old, &mode, ScoreRetries::default());
+    let load = Workload::start(&old, &mode);
     load.run_one_phase();
-    let placement = until("a placement", || runtime.block_on(score(&client, request([0], 1))).ok()?.pop());
+    let placement = until("a placement", || runtime.block_on(place(&client, &request([0]))).ok()?.pop());
 
     let folder = tempfile::tempdir().expect("a temporary folder");
     let dir = folder.path().join("backup");
@@ -39,7 +38,7 @@ fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
     let new = Mode { shards: 7, ..mode.clone() }.start(2);
     let restored = new.json(0, &["backup", "restore", dir]);
     assert_eq!((&restored["backup"], &restored["incarnation"]), (&created, &2.into()));
-    let client = mode.client(&runtime, new.addresses(), ScoreRetries::default());
+    let client = mode.client(&runtime, new.addresses());
     let reported = runtime.block_on(client.report(vec![stream(placement.token)])).expect("an answer");
     assert_eq!(reported[0].status, OutcomeStatus::InvalidToken, "the token is from the old cluster");
 }

@@ -7,7 +7,7 @@ use andante_testkit::{
     inject::show,
 };
 
-use crate::common::{Mode, RETRY_LOST_SCORES, Workload, workload::Period};
+use crate::common::{Mode, Workload, workload::Period};
 
 /// The position of the node that is down.
 const ABSENT: usize = 2;
@@ -19,7 +19,7 @@ fn catch_up(mode: &Mode, snapshot_every_entries: u64) -> Period {
     let setting = format!("settings.snapshot_every_entries={snapshot_every_entries}");
     let mut cluster = Cluster::start(mode.setup(3).with_args(&["--set", &setting]));
     cluster.until_healthy();
-    let mut load = Workload::start(&cluster, mode, RETRY_LOST_SCORES);
+    let mut load = Workload::start(&cluster, mode);
     load.run_one_phase();
 
     cluster.kill(ABSENT);

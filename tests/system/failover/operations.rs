@@ -1,10 +1,9 @@
 //! An operator moves shards, and drains, decommissions and replaces nodes under load.
 
 use andante_api::v1::{ClusterHealth, GetClusterStatusResponse};
-use andante_client::ScoreRetries;
 use andante_testkit::{cluster::Cluster, inject::show};
 
-use crate::common::{Mode, RETRY_LOST_SCORES, Workload, workload::Period};
+use crate::common::{Mode, Workload, workload::Period};
 
 /// The exit code of a node that was removed from its cluster.
 const REMOVED: i32 = 71;
@@ -44,7 +43,7 @@ fn move_drain_and_replace(mode: &Mode, moves: usize) -> Periods {
     let mut cluster = mode.start(5);
     let status = cluster.until_balanced();
     let [killed, decommissioned, drained] = [2, 3, 4].map(|i| cluster.node_id(&status, i).to_string());
-    let mut load = Workload::start(&cluster, mode, ScoreRetries::default());
+    let mut load = Workload::start(&cluster, mode);
     load.run_one_phase();
     load.end_period("at the start");
 
@@ -68,7 +67,6 @@ fn move_drain_and_replace(mode: &Mode, moves: usize) -> Periods {
     assert_eq!(cluster.until_ended(3).code(), Some(REMOVED));
     let emptying = load.end_period("while nodes were drained and decommissioned");
 
-    load.set_retries(RETRY_LOST_SCORES);
     cluster.kill(2);
     cluster.until_status("every shard to answer again", |status| status.health() == ClusterHealth::Degraded);
     load.run_one_phase();

@@ -1,6 +1,5 @@
 //! Graceful restarts of all nodes, one after the other.
 
-use andante_client::ScoreRetries;
 use andante_testkit::cluster::Cluster;
 
 use crate::common::{Mode, Workload};
@@ -17,7 +16,7 @@ pub(crate) fn restart_gracefully(cluster: &mut Cluster, node: usize, load: &mut 
 
 fn restart_all(mode: &Mode, rounds: usize) {
     let mut cluster = mode.start(3);
-    let mut load = Workload::start(&cluster, mode, ScoreRetries::default());
+    let mut load = Workload::start(&cluster, mode);
     for restart in 0..3 * rounds {
         restart_gracefully(&mut cluster, restart % 3, &mut load);
     }

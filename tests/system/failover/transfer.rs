@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use andante_api::v1::ClusterHealth;
-use andante_client::ScoreRetries;
 use andante_testkit::inject::show;
 
 use super::operations::operate;
@@ -19,7 +18,7 @@ const STATUS_WAITS: Duration = Duration::from_millis(1_300);
 fn transfer(mode: &Mode, count: usize) -> Gaps {
     let cluster = mode.start(3);
     let status = cluster.until_balanced();
-    let probes = Probes::start(&cluster, mode, ScoreRetries::default());
+    let probes = Probes::start(&cluster, mode);
     let mut gaps = Gaps::default();
     probes.until_reported(3);
     for shard in &status.shards[..count] {

@@ -24,8 +24,7 @@ fn documented(table: &str) -> Vec<Value> {
 pub(super) fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) -> u64 {
     let mut claims = 0;
     let token = until("a placed offer", || {
-        let mut request = v1::ScoreRequest { listener_id: listener.into(), offers: true, arm: 2, ..request([0], 0) };
-        request.candidates.push(v1::Candidate { track_id: "unpromoted".into(), relevance: 0.25 });
+        let request = v1::ScoreRequest { listener_id: listener.into(), arm: 2, ..request([0]).into_score_request() };
         let offers = plays.runtime.block_on(plays.client.score(request)).ok()?.offers;
         claims += offers.len() as u64;
         let claim = plays.client.claim_offers(&offers, ClaimOptions { hold_out, ..ClaimOptions::default() });

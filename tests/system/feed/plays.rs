@@ -12,15 +12,15 @@ use crate::common::{
     andante,
     plays::{CAMPAIGNS, PRICE_MICROS, Plays},
     succeed,
-    workload::{request, score, stream},
+    workload::{self, request, stream},
 };
 
 /// At least this many placements for one listener.
 fn place(plays: &Plays, listener: &str, count: usize) -> Vec<v1::Placement> {
     let mut placements = Vec::new();
     until("placements", || {
-        let request = v1::ScoreRequest { listener_id: listener.into(), ..request(0..CAMPAIGNS, CAMPAIGNS as u32) };
-        placements.extend(plays.runtime.block_on(score(&plays.client, request)).ok()?);
+        let request = v1::BuildSlateRequest { listener_id: listener.into(), ..request(0..CAMPAIGNS) };
+        placements.extend(plays.runtime.block_on(workload::place(&plays.client, &request)).ok()?);
         (placements.len() >= count).then_some(())
     });
     placements

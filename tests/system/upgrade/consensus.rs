@@ -12,7 +12,7 @@ use andante_testkit::{
 
 use super::{LEVEL_8, unpack};
 use crate::{
-    common::{Mode, RETRY_LOST_SCORES, Workload},
+    common::{Mode, Workload},
     failover::operations::operate,
 };
 
@@ -45,7 +45,7 @@ fn play(usual: &Path, odd: &Path) {
     cluster.restart(ODD);
     cluster.until_status("the odd node to vote", |status| status.survives == 1);
     cluster.until_balanced();
-    let mut load = Workload::start(&cluster, &mode, RETRY_LOST_SCORES);
+    let mut load = Workload::start(&cluster, &mode);
 
     // Only the other program can vote for the odd node.
     for to in [ODD, 1] {

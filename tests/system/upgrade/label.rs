@@ -9,7 +9,7 @@ use std::{
 };
 
 use andante_api::{json::token_to_text, v1};
-use andante_client::{Client, ScoreRetries};
+use andante_client::Client;
 use andante_testkit::{
     cluster::{Cluster, until},
     inject::signal,
@@ -55,7 +55,7 @@ impl Label {
             cluster.command(0, &words(line));
         }
         let runtime = Runtime::new().expect("a runtime");
-        let client = mode.client(&runtime, cluster.addresses(), ScoreRetries::default());
+        let client = mode.client(&runtime, cluster.addresses());
         fs::create_dir(cluster.dir().join("plays")).expect("creates");
         let log = File::create(cluster.dir().join("plays/today.jsonl")).expect("creates");
         Self { client, runtime, log, played: BTreeMap::new() }
@@ -66,8 +66,13 @@ impl Label {
         // Any boost lifts the track over its rival.
         let track_ids = vec!["rival".to_owned(), track.to_owned()];
         let relevances = vec![1.0, 0.9999];
-        let request =
-            v1::ScoreRequest { offers: true, track_ids, relevances, slate_length: 1, ..workload::request([], 0) };
+        let request = v1::ScoreRequest {
+            offers: true,
+            track_ids,
+            relevances,
+            slate_length: 1,
+            ..workload::request([]).into_score_request()
+        };
         let offer = self.runtime.block_on(self.client.score(request)).expect("scores").offers.pop()?;
         let request = v1::ClaimRequest { quotes: vec![offer.quote], ..Default::default() };
         let claimed = self.runtime.block_on(self.client.claim(request)).expect("claims").results.remove(0);
@@ -144,7 +149,7 @@ fn upgrade_with_a_label((released_level, commit): Release) {
     let mut cluster = mode.start(3);
     cluster.until_status("the released level", |status| status.feature_level == released_level);
     let mut label = Label::new(&cluster, &mode);
-    let mut load = Workload::start(&cluster, &mode, ScoreRetries::default());
+    let mut load = Workload::start(&cluster, &mode);
     let selection =
         |cluster: &Cluster| cluster.json(0, &words("opt-in show --owner north"))["selection"]["etag"].take();
     let selected = selection(&cluster);

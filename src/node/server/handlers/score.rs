@@ -137,7 +137,7 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
             return Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into());
         }
         show_to_witness(api, &call.score);
-        let reply = api.node.router().build_slate(call, permit, deadline).await;
+        let reply = api.node.router().build_slate(call, Some(permit), deadline).await;
         if let Some(witness) = &api.witness {
             let mut placements = reply.tracks.iter().flat_map(|track| &track.placement).chain(&reply.held_out);
             witness.placed(&call.score.fields.listener_id, &mut placements);
