@@ -237,7 +237,6 @@ fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_default
         released[record]["late_window_ms"] = json!(week_ms);
     }
     released["terms"]["max_frequency_cap"] = json!(3);
-    released["terms"]["credit_limit_micros"] = json!(0);
     contains(&defaults, &released, "the defaults");
     let keys = released["configuration"].as_object().expect("keys").keys();
     keys.for_each(|key| assert!(configuration.get(key).is_some(), "the configuration key {key} is gone"));

@@ -74,6 +74,7 @@ fn each_form_needs_its_review_counts_once_and_undoes_no_later_change() {
     assert!(seller.post("/terms", &raise).body.contains("Nothing was saved"));
     assert_eq!(owner()["terms"]["credit_limit_micros"], 100_000_000);
 
+    node.run("owner set-terms --default --set min-price=0.03");
     let removal = review(&seller, "/terms", "name=&step=remove");
     assert!(!json("owner get other")["owner"]["terms"].is_null());
     assert_eq!(seller.post("/terms", &removal).status, 303);
