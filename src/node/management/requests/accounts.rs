@@ -75,16 +75,6 @@ pub async fn adjust(
     }
 }
 
-/// The currency with this code of ISO 4217. An empty code leaves it unnamed.
-pub fn known_currency(code: String) -> Result<Currency, ApiError> {
-    let currency = Currency::try_from(code).map_err(|why| ApiError::invalid("currency", why))?;
-    let code = String::from(currency);
-    if !code.is_empty() && !andante_api::minor_unit::is_known(&code) {
-        return Err(ApiError::invalid("currency", format!("ISO 4217 has no currency {code}. The euro is EUR")));
-    }
-    Ok(currency)
-}
-
 /// Refuses to replace a named currency once statements or accounts have amounts, because they would show the same numbers in the
 /// new one. A correction may do so while none of those statements can be final.
 #[boxed]

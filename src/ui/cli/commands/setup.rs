@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use andante_api::minor_unit;
 use andante_base::settings::{ClusterSettings, Currency, Value};
 use andante_client::Client;
 use andante_ui_shared::{
@@ -78,6 +79,10 @@ async fn chosen_currency(args: &Args, named: Currency, output: Output) -> anyhow
     let Some(code) = code else { return Ok(named) };
     let wanted = Currency::try_from(code.trim().to_owned())
         .map_err(|why| Failure::new(REFUSED, format!("the currency {why}")))?;
+    let code = String::from(wanted);
+    if wanted != named && !code.is_empty() && !minor_unit::is_known(&code) {
+        return Err(Failure::new(REFUSED, format!("ISO 4217 has no currency {code}. The euro is EUR")).into());
+    }
     if named != Currency::UNNAMED && named != wanted {
         let text =
             format!("the currency is already {}. `andante cluster settings` can correct it", String::from(named));
