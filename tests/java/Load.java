@@ -109,16 +109,15 @@ final class Load {
     }
 
     private Void listen(Client client, String listener) throws InterruptedException {
-        ScoreRequest request = ScoreRequest.newBuilder()
-            .setListenerId(listener)
+        ScoreRequest.Builder request = ScoreRequest.newBuilder()
             .setSurface("radio")
             .setMarket("SE")
             .setSlots(1)
-            .addCandidates(Candidate.newBuilder().setTrackId("nl-01").setRelevance(0.9))
-            .build();
+            .addCandidates(Candidate.newBuilder().setTrackId("nl-01").setRelevance(0.9));
         try {
-            while (!ended.await(PAUSE_MS, TimeUnit.MILLISECONDS)) {
-                ScoreResponse reply = client.score(request, DEADLINE);
+            for (int number = 0; !ended.await(PAUSE_MS, TimeUnit.MILLISECONDS); number++) {
+                // A returning listener would soon reach the frequency cap.
+                ScoreResponse reply = client.score(request.setListenerId(listener + "-" + number).build(), DEADLINE);
                 counts.merge("scores", 1, Integer::sum);
                 List<OutcomeEvent> events = new ArrayList<>();
                 for (Placement placement : reply.getPlacementsList()) {

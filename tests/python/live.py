@@ -54,8 +54,9 @@ class Live(Blocking):
         self.settings = {"owner": self.name, "track_ids": [self.name], "end": timedelta(hours=2), **MONEY}
 
     def promote(self, **options):
-        """Returns the first slate with a claim."""
-        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO, **options}
+        """Returns the first slate with a claim. By default it is for a new listener, who has reached no cap."""
+        who = WHO | {"listener_id": uuid.uuid4().hex}
+        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **who, **options}
         relevances = {"organic": 1.0, self.name: 0.99}
         return until(lambda: self.andante.promote(relevances, 1, **options), lambda s: s.placements or s.held_out)
 

@@ -24,9 +24,11 @@ DEADLINE_S = 30
 def listen(client, listener, ended):
     counts = Counter()
     candidates = [Candidate(track_id="nl-01", relevance=0.9)]
-    request = ScoreRequest(listener_id=listener, surface="radio", market="SE", slots=1, candidates=candidates)
+    request = ScoreRequest(surface="radio", market="SE", slots=1, candidates=candidates)
     try:
         while not ended.wait(PAUSE_S):
+            # A returning listener would soon reach the frequency cap.
+            request.listener_id = f"{listener}-{counts['scores']}"
             reply = client.score(request, DEADLINE_S)
             events = [
                 OutcomeEvent(token=p.token, kind=OUTCOME_KIND_STREAM, stream_ms=187_000) for p in reply.placements
