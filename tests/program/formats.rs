@@ -269,6 +269,15 @@ fn check_paused_opt_in(cluster: &Cluster, carrier: &str, closed_month: &str) {
     check(cluster, &format!("campaign get {carrier}"), &paused);
 }
 
+/// Before level 9, held-out listeners could reach a cap sooner than the others. The counts show only without the cap.
+fn check_lift_under_listener_cap(cluster: &Cluster, line: &str, answer: &Value) {
+    check(cluster, line, &json!({"campaigns": 0, "campaigns_biased": 1, "estimate": null}));
+    let cap = cluster.json(0, &["cluster", "settings"])["listener_cap"].clone();
+    cluster.command(0, &["cluster", "settings", "--set", "listener_cap=0"]);
+    check(cluster, line, answer);
+    cluster.command(0, &["cluster", "settings", "--set", &format!("listener_cap={cap}")]);
+}
+
 /// Reports, lift, change logs, blocks, journals and access tokens read as they did with the released program.
 fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
     for (line, answer) in sample["answers"].as_object().expect("answers by command") {
@@ -279,9 +288,9 @@ fn check_answers(cluster: &Cluster, sample: &Value, level: u32) {
             answer["entries"].as_array_mut().expect("a list").push(rounding);
             until_rounded(cluster);
         }
-        if line == "lift capped" {
-            // Before level 9, held-out listeners reached the frequency cap sooner than the others.
-            answer = json!({"campaigns": 0, "campaigns_biased": 1, "estimate": null});
+        if line == "lift capped" && level >= 5 {
+            check_lift_under_listener_cap(cluster, line, &answer);
+            continue;
         }
         check(cluster, line, &answer);
     }

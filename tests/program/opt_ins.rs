@@ -55,7 +55,8 @@ fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
     let restored = Desk(Cluster::start(Setup::new(ANDANTE, 1, 3)));
     restored.run(&format!("backup restore {backup}"));
     assert_eq!(export(&restored), rows);
-    assert_eq!(restored.json(show)["stopped"], "the whole cluster is paused after a restore or a recovery");
+    let shown = restored.run("opt-in show --owner north");
+    assert!(shown.contains("the whole cluster is paused after a restore or a recovery"), "{shown}");
     restored.run("cluster resume");
     assert_eq!(restored.json(show), desk.json(show));
     assert_eq!(restored.json("opt-in withdraw --all --owner north --yes")["next_month"]["removed"], 3);
