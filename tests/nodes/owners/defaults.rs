@@ -28,6 +28,23 @@ impl Caller<'_> {
         (spec.frequency_cap, spec.frequency_window_ms)
     }
 
+    async fn restrict_labels(&self, restrict_labels: bool) {
+        let request = v1::UpdateClusterSettingsRequest {
+            settings: Some(v1::ClusterSettings { restrict_labels, ..Default::default() }),
+            update_mask: Some(prost_types::FieldMask { paths: vec!["restrict_labels".into()] }),
+            ..Default::default()
+        };
+        self.call::<_, ()>(Method::UpdateClusterSettings, request).await.expect("changes");
+    }
+
+    /// Whether an owner has terms of its own, and its credit limit.
+    async fn standing(&self, owner: &str) -> (bool, Option<u64>) {
+        let request = v1::GetOwnerRequest { owner: owner.into(), with_usage: false };
+        let read: v1::GetOwnerResponse = self.call(Method::GetOwner, request).await.expect("reads");
+        let owner = read.owner.expect("is there");
+        (owner.own_terms.is_some(), owner.credit_limit_micros)
+    }
+
     async fn register(&self, track: &str, owner: &str) {
         let tracks = vec![v1::TrackUpdate { track_id: track.into(), owner: Some(owner.into()), ..Default::default() }];
         self.call::<_, ()>(Method::PutTracks, v1::PutTracksRequest { tracks, dry_run: false }).await.expect("stores");
@@ -98,6 +115,30 @@ async fn a_label_begins_with_terms_and_no_credit_and_staff_book_freely_for_other
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_label_that_makes_no_call_still_has_terms_and_a_credit_limit() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let remove_terms = async |owner: &str| {
+        let request = v1::SetTermsRequest { owner: owner.into(), ..Default::default() };
+        operator.call::<_, ()>(Method::SetTerms, request).await.expect("removes");
+    };
+    operator.restrict_labels(false).await;
+    operator.with_token(Role::Campaign, &["older"]).await.expect("creates");
+    assert_eq!(operator.standing("older").await, (false, None));
+    operator.restrict_labels(true).await;
+    assert_eq!(operator.standing("older").await, (true, Some(0)));
+    remove_terms("older").await;
+    assert_eq!(operator.standing("older").await, (true, Some(0)));
+
+    operator.set_terms("", OwnerTerms { credit_limit_micros: Some(500), ..Default::default() }).await;
+    operator.with_token(Role::Campaign, &["newer"]).await.expect("creates");
+    assert_eq!(operator.standing("newer").await, (true, Some(500)));
+    remove_terms("").await;
+    assert_eq!(operator.standing("newer").await, (true, Some(0)));
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_label_never_promotes_a_track_that_the_register_gives_to_another_owner() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
@@ -131,6 +172,8 @@ async fn a_new_owner_whose_name_differs_from_a_known_one_only_in_case_is_refused
         assert_eq!(operator.import(of(wrong, "second")).await.as_deref(), Some(reason::INVALID_REQUEST));
         assert_eq!(fields(operator.call::<_, ()>(Method::RecordPayment, payment(wrong, 1)).await), ["owner"]);
         assert_eq!(fields(operator.with_token(Role::Campaign, &[wrong]).await), ["owners"]);
+        let block = v1::BlockTrackRequest { track_id: "t".into(), reason: "takedown".into(), owner: wrong.into() };
+        assert_eq!(fields(operator.call::<_, ()>(Method::BlockTrack, block).await), ["owner"]);
         let added = v1::AddOwnerRequest { owner: wrong.into(), ..Default::default() };
         assert_eq!(fields(operator.call::<_, ()>(Method::AddOwner, added).await), ["owner"]);
     }

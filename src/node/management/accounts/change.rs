@@ -1,5 +1,7 @@
 //! Changes an owner's account, or its record in the directory while the cluster is below feature level 6.
 
+use std::collections::BTreeSet;
+
 use andante_base::{
     feature,
     owners::{self, RecordError},
@@ -11,6 +13,7 @@ use andante_campaign::{
 };
 use andante_cluster::host::SettingError;
 use andante_rules::account::Edit;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -21,6 +24,8 @@ use crate::{
     shard_client::{RETRY, RETRY_AFTER_MS, pause},
 };
 
+/// Concurrent changes of accounts share the disk syncs of their shards.
+const LABELS_AT_ONCE: usize = 32;
 /// The attempts to change an account that others are changing too.
 const TRIES: u32 = 32;
 
@@ -91,10 +96,22 @@ impl Management {
     /// Gives an owner with an access token or a sign-on group what every label must have, unless it has that. The limit is
     /// in the label's own account, because a default limit would also bind staff who book for other owners.
     pub(crate) async fn begin_as_label(&self, owner: &str, deadline: Instant) -> Result<(), ApiError> {
+        if self.cluster_settings().restrict_labels { self.restrict(owner, deadline).await } else { Ok(()) }
+    }
+
+    /// Does the same for all labels, even before the cluster restricts them. A repeated call continues with the rest.
+    pub async fn restrict_all_labels(&self, deadline: Instant) -> Result<(), ApiError> {
+        self.require_level(feature::SAFE_DEFAULTS, "restricted labels")?;
+        let labels = stream::iter(BTreeSet::from_iter(self.access.bound_owners())).map(Ok);
+        labels
+            .try_for_each_concurrent(LABELS_AT_ONCE, |label| async move { self.restrict(&label, deadline).await })
+            .await
+    }
+
+    async fn restrict(&self, owner: &str, deadline: Instant) -> Result<(), ApiError> {
         let record = self.accounts.record(owner);
         let default_limit_micros = self.default_limit_micros();
-        let has_all = record.terms.is_some() && record.limit_micros.or(default_limit_micros).is_some();
-        if has_all || !self.cluster_settings().restrict_labels {
+        if record.terms.is_some() && record.limit_micros.or(default_limit_micros).is_some() {
             return Ok(());
         }
         let begin = |edit: &mut Edit| {

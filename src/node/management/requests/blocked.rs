@@ -34,6 +34,9 @@ pub async fn block(
 ) -> Result<v1::BlockTrackResponse, ApiError> {
     let owners = check(management, &track_id, &owner, &caller)?;
     check_reason("reason", &reason)?;
+    for owner in &owners {
+        management.check_spelling(owner, deadline).await?;
+    }
     if !caller.owners.is_empty() {
         let others: Vec<BlockedTrack> = owner_blocks_of(&management.host().directory().borrow().clone()).collect();
         let count = |owner: &String| {

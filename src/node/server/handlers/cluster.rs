@@ -101,6 +101,10 @@ impl v1::cluster_service_server::ClusterService for ClusterHandler {
             change(&mut wanted);
             Box::pin(accounts::check_currency(api.management(), wanted.currency, request.corrects_currency, deadline))
                 .await?;
+            // The labels come first, so that a call which fails in between can be repeated.
+            if wanted.restrict_labels && !api.node.cluster_settings().restrict_labels {
+                Box::pin(api.management().restrict_all_labels(deadline)).await?;
+            }
             let changed = api.node.change_cluster_settings(change, revision, deadline).await?;
             tracing::info!(settings = ?changed.settings, by = caller(extensions), "cluster settings changed");
             let (settings, etag) = shown(changed);

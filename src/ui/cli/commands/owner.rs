@@ -314,7 +314,7 @@ fn facts(owner: &Owner, usage: Option<v1::OwnerUsage>) -> String {
 
 fn terms_table(owner: &Owner) -> String {
     let Some(in_force) = owner.terms else {
-        return "no terms are set, so tokens that are bound to owners choose all settings".to_owned();
+        return "no terms are set".to_owned();
     };
     let mut table = look::table(["term", "value", "source"]);
     let own = owner.own_terms.unwrap_or_default();

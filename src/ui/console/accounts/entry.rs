@@ -263,13 +263,9 @@ fn limit(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, Re
 fn new_token(state: &State, form: &Fields) -> (Call, Review) {
     let owner = state.owner.name.clone();
     let (ttl_ms, life) = token::life(form);
-    let unlimited =
-        state.owner.credit_limit_micros.is_none().then_some("it has no credit limit, so it can book any budget");
-    let free =
-        state.owner.terms.is_none().then_some("it has no terms, so it can choose any price and promote for free");
     let review = Review {
         title: format!("Create an access token for {owner}?"),
-        warnings: unknown_owner(state).into_iter().chain(unlimited.into_iter().chain(free).map(Message::new)).collect(),
+        warnings: unknown_owner(state).into_iter().collect(),
         consequences: vec![
             format!("The token can book campaigns for this owner and read its results. Validity: {life}."),
             "The owner's other tokens stay valid.".to_owned(),

@@ -105,7 +105,7 @@ async fn page(visit: &Visit, owner: &Owner, edited: Edited) -> Answer {
                 "They apply where an owner has no term of its own. An empty input means the standard value."
             }
             (false, Some(_)) => "An empty input means the value of the default terms.",
-            (_, None) => "No terms apply yet, so a label chooses its own price and settings. Saving switches them on.",
+            (_, None) => "No terms are set yet. An empty input means the standard value.",
         },
         groups: edited.groups(&inherited, if is_default { "Standard" } else { "Default" }, &visit.info.currency),
         can_remove: owner.own_terms.is_some(),

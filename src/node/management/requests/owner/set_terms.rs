@@ -38,6 +38,17 @@ pub async fn set_terms(
         management.require_level(feature::LARGE_OPT_INS, "terms that allow more than 100,000 opted-in tracks")?;
     }
     let target = Target { author: by, ..Target::of(&name) };
+    let restricts_labels = management.cluster_settings().restrict_labels;
+    let is_label = restricts_labels && management.access.bound_owners().contains(&name);
+    let apply = |edit: &mut Edit, new: Option<OwnerTerms>| {
+        // A label whose terms are removed falls back to those with which it began.
+        edit.set_terms(new.or_else(|| {
+            is_label.then(|| OwnerTerms { credit_limit_micros: edit.record.limit_micros, ..OwnerTerms::default() })
+        }));
+        if is_label {
+            edit.begin_as_label(management.default_limit_micros());
+        }
+    };
     for _ in 0..TERMS_TRIES {
         let before = match &*name {
             DEFAULTS => record(management, DEFAULTS),
@@ -45,7 +56,7 @@ pub async fn set_terms(
         };
         let new = wanted_terms(&request, &before)?;
         let mut preview = Edit { record: before, ..Edit::default() };
-        preview.set_terms(new);
+        apply(&mut preview, new);
         let mut response = review::review(management, preview.record, deadline).await?;
         if request.dry_run {
             return Ok(response);
@@ -55,7 +66,7 @@ pub async fn set_terms(
         let set = |edit: &mut Edit| {
             let is_reviewed = wanted_terms(&request, &edit.record)? == new;
             if is_reviewed {
-                edit.set_terms(new);
+                apply(edit, new);
             }
             Ok::<_, ApiError>(is_reviewed)
         };
@@ -72,6 +83,9 @@ pub async fn set_terms(
             // The terms are set, so a failure must not say that nothing changed.
             let updated = Box::pin(opt_in::follow::update_now(management, &name, deadline)).await;
             updated.map_err(|_| WriteError::Unknown)?;
+        } else if restricts_labels {
+            // The labels may have had only the default credit limit.
+            Box::pin(management.restrict_all_labels(deadline)).await.map_err(|_| WriteError::Unknown)?;
         }
         return Ok(response);
     }
