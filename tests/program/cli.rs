@@ -462,6 +462,8 @@ fn many_campaigns_change_at_once() {
     assert_eq!(campaign(&["pause", "--for-label", "season"]).0, 3, "they are over");
     assert_eq!(campaign(&["pause", "--for-owner", "nobody"]).0, 3);
     assert_eq!(campaign(&["pause", "a", "--for-owner", "label"]).0, 2, "which of them?");
+    assert_eq!(campaign(&["delete", "a", "other"]).0, 4, "deleting several campaigns needs a yes");
+    assert_eq!(state("other"), "ACTIVE");
     assert_eq!(campaign(&["delete", "--for-owner", ""]).0, 2, "not all of them");
 }
 

@@ -55,8 +55,8 @@ pub(super) struct End {
 pub(super) struct Delete {
     #[command(flatten)]
     pub(super) change: Args,
-    /// Do not ask before deleting a campaign that has billed or reserved money and has not been ended, or before
-    /// giving up late plays.
+    /// Do not ask before deleting several campaigns, or one that has billed or reserved money and has not been ended.
+    /// Do not ask before giving up late plays either.
     #[arg(long, short)]
     yes: bool,
     /// Remove one campaign without waiting for its late windows. Its late plays are then never billed. The command names
@@ -124,12 +124,13 @@ pub(super) async fn run(
     if dry_run {
         check_right(&client).await?;
     }
-    if verb == Verb::End && names.len() > 1 && !yes && !dry_run {
+    if matches!(verb, Verb::End | Verb::Delete) && names.len() > 1 && !yes && !dry_run {
         let (shown, more) = names.split_at(names.len().min(NAMES_SHOWN));
         let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+        let (does, question) = if verb == Verb::End { ("ends", "End them?") } else { ("deletes", "Delete them?") };
         let danger =
-            format!("This ends {} campaigns ({}{more}), which cannot be resumed.", names.len(), shown.join(", "));
-        output.approve(&danger, "End them?").await?;
+            format!("This {does} {} campaigns ({}{more}), which cannot be undone.", names.len(), shown.join(", "));
+        output.approve(&danger, question).await?;
     }
     let change = move |name: String| {
         // Each campaign remembers its own requests: one id serves all.
