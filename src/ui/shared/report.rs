@@ -317,8 +317,7 @@ pub fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> Vec<Str
     }
     if summary.currency.is_empty() {
         remarks.push(
-            "The currency has no name yet. An operator sets it with `andante cluster settings --set currency=EUR`."
-                .into(),
+            "The currency has no name yet. An operator sets it with `andante cluster setup --currency EUR`.".into(),
         );
     }
     remarks
