@@ -22,7 +22,7 @@ const MISTAKES_ONE_IN: u64 = 3;
 const OCCASIONAL_ONE_IN: u64 = 4;
 /// Of the plans that can have a lasting fault, one in this many has one.
 const LASTING_ONE_IN: u64 = 2;
-/// One plan in this many does without the recommended set-up, and as many begin at the previous feature level.
+/// One plan in this many has the settings of an older cluster, and as many begin at the previous feature level.
 const OLDER_ONE_IN: u64 = 5;
 /// The accountant's visits in a drawn plan. One of them has a disaster.
 const VISITS: u64 = 3;
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn most_plans_have_the_recommended_set_up_and_a_fifth_are_upgraded() {
+    fn most_plans_have_the_default_limits_and_a_fifth_are_upgraded() {
         let plans: Vec<Plan> = (0..2_000).map(Plan::draw).collect();
         let percent = |has: fn(&Plan) -> bool| plans.iter().filter(|plan| has(plan)).count() / 20;
         assert!((75..85).contains(&percent(|plan| plan.load.recommended)));

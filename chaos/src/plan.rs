@@ -87,7 +87,7 @@ pub struct Accounting {
 pub struct Load {
     /// Client processes.
     pub clients: u32,
-    /// The cluster has the recommended set-up, and most score requests state a slate length.
+    /// The cluster keeps its default limits and has labels with terms, and most score requests state a slate length.
     #[serde(default)]
     pub recommended: bool,
     /// Permanent campaigns, which exist during the whole run.
@@ -104,7 +104,7 @@ pub struct Load {
     pub catches_up: bool,
     /// Placements requested at once, as slots or as the quotes of one claim.
     pub slots: u32,
-    /// Share of score requests that ask for offers. The others ask for slots.
+    /// Share of score requests that ask for offers. The others ask for finished slates, or without a slate length for slots.
     #[serde(default)]
     pub offers: f64,
     /// Deliveries that a campaign's budget pays for; few exhaust it.

@@ -47,6 +47,7 @@ class Label(unittest.TestCase):
         andante("track", "import", file.name)
         andante("cluster", "settings", "--set=listener_cost_limit=0.2")
         andante("owner", "set-terms", "fjord", "--set=min-price=0.02", "--set=max-opt-in-tracks=10")
+        andante("owner", "set-credit", "fjord", "none")
         andante("campaign", "create", "rival", "--owner=other", "--track=ot-1", "--budget=5", "--price=1", "--end=+2d")
         cls.token = andante("access", "token", "create", "label", "--role=campaign", "--owner=fjord")["token"]
         candidates = "--candidate=a:1,b:0.9,c:0.8,fj-1:0.78,fj-2:0.75,ot-1:0.7"

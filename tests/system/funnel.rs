@@ -39,14 +39,14 @@ async fn play(served: &Served, release: Release) {
         listener_id: format!("listener-{}", served.node.now_ms()),
         surface: release.surface.into(),
         market: release.market.into(),
-        track_ids: vec!["other".into(), release.track.into()],
-        relevances: vec![release.sign, 0.99 * release.sign],
-        slate_length: 1,
+        track_ids: ["u1", "u2", "u3", "u4", "u5", release.track].map(String::from).into(),
+        relevances: [1.0, 1.0, 1.0, 1.0, 1.0, 0.99].map(|relevance| relevance * release.sign).into(),
+        slate_length: 5,
         ..Default::default()
     };
     let mut slates = v1::slate_service_client::SlateServiceClient::new(served.channel.clone());
     let slate = slates.build_slate(request).await.map(tonic::Response::into_inner).unwrap_or_default();
-    assert_eq!(slate.invalid_candidates, if release.sign < 0.0 { 2 } else { 0 });
+    assert_eq!(slate.invalid_candidates, if release.sign < 0.0 { 6 } else { 0 });
     let report = |placement: &v1::Placement| v1::OutcomeEvent {
         token: placement.token.clone(),
         kind: v1::OutcomeKind::Stream.into(),

@@ -12,7 +12,7 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
     let load = &plan.load;
     let serve_only = if plan.serve_only { ", and a serve-only node" } else { "" };
     let set_up =
-        if load.recommended { "with the recommended set-up and slates" } else { "without terms or slate lengths" };
+        if load.recommended { "with the default limits and slates" } else { "without limits or slate lengths" };
     let mut lines = vec![
         format!("cluster    {} with {}{serve_only}", counted(plan.nodes, "node"), counted(plan.shards, "shard")),
         format!(

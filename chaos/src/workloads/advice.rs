@@ -14,7 +14,8 @@ pub(super) enum Advice {
     Resume,
     /// It confirms the clock of the node at this position, or else of any node.
     ConfirmClock(Option<usize>),
-    LimitListenerCost(f64),
+    /// It gives an older cluster the defaults of a new one.
+    SetUp,
 }
 
 /// Returns `None` for a command that the simulated operator does not know.
@@ -47,9 +48,7 @@ pub(super) fn parse(command: &str) -> Option<Advice> {
         ["backup", "restore", ..] => Some(Advice::Look),
         ["cluster", "resume"] => Some(Advice::Resume),
         ["cluster", "finalize"] => Some(Advice::Finalize),
-        ["cluster", "settings", "--set", setting] => {
-            Some(Advice::LimitListenerCost(setting.strip_prefix("listener_cost_limit=")?.parse().ok()?))
-        }
+        ["cluster", "setup"] => Some(Advice::SetUp),
         ["access", "join-token"] => Some(Advice::AddNode),
         ["server", "confirm-clock"] => Some(Advice::ConfirmClock(None)),
         ["server", "confirm-clock", "--addr", address] => {

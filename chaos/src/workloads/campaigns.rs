@@ -29,7 +29,7 @@ pub const ALBUM_CAP: (u32, u64) = (2, 86_400_000);
 const RUNNER_UP_CAP: (u32, u64) = (1_000, 60_000);
 /// The strictest frequency cap with the shortest window.
 const STRICT_CAP: (u32, u64) = (1, 60_000);
-/// The frequency cap of the recommended terms.
+/// The default frequency cap.
 const RECOMMENDED_CAP: (u32, u64) = (3, 86_400_000);
 /// One permanent campaign in so many has the strict cap.
 const CAPPED_ONE_IN: u32 = 4;

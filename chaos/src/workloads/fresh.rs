@@ -7,7 +7,7 @@ use andante_api::v1::{self, OutcomeStatus};
 use super::{
     campaigns,
     reports::{long_stream, report_once},
-    scores::score_once,
+    scores::{build_once, near_misses},
 };
 use crate::world::client::{Client, Stage};
 
@@ -51,18 +51,9 @@ async fn serve(client: &Client, shard: u32) {
 
 /// Places a track of a campaign and bills it. The error names the call that failed.
 async fn place_and_bill(client: &Client, name: &str) -> Result<(), String> {
-    let request = v1::ScoreRequest {
-        listener_id: format!("listener-{}", client.next_call()),
-        surface: "radio".to_owned(),
-        market: "DE".to_owned(),
-        candidates: vec![v1::Candidate { track_id: campaigns::track(name, 0), relevance: 1.0 }],
-        slots: 1,
-        ..Default::default()
-    };
-    let answer = score_once(client, client.any_node(), &request, DEADLINE).await;
-    let reply = answer.map_err(|status| format!("score: {status}"))?;
-    let missing = || format!("nothing was placed; {:?}", reply.coverage);
-    let placement = reply.placements.into_iter().next().ok_or_else(missing)?;
+    let request = near_misses(client, vec![campaigns::track(name, 0)]);
+    let answer = build_once(client, client.any_node(), &request).await;
+    let placement = answer.map_err(|status| format!("slate: {status}"))?.pop().ok_or("nothing was placed")?;
     match report_once(client, &long_stream(&placement.token)).await {
         Some(OutcomeStatus::Billed) => Ok(()),
         other => Err(format!("report: {other:?}")),

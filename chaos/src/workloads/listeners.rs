@@ -28,7 +28,7 @@ const BILLING_EVERY_MS: u64 = 60;
 const HASTENED_MAX: u64 = 4;
 const SLATE_LENGTH: u32 = 10;
 const SLATE_ATTEMPTS: u32 = 2;
-/// With the recommended set-up, one request in this many comes from an older ranker.
+/// With the default settings, one request in this many comes from an older ranker. Only those ask for slots.
 const WITHOUT_SLATE_ONE_IN: u64 = 8;
 
 /// Requests scores, claims offers, and reports the outcomes of all placements.
@@ -70,7 +70,7 @@ async fn request_scores(client: &Arc<Client>) {
 }
 
 async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
-    if request.offers && request.slate_length > 0 && client.dice.one_in(2) {
+    if request.slate_length > 0 && (!request.offers || client.dice.one_in(2)) {
         return build_slate(client, request).await;
     }
     let node = client.any_node();

@@ -7,7 +7,7 @@ use std::{
 };
 
 use andante_api::v1::{self, ClusterHealth, OperationKind, OperationSpec};
-use andante_base::feature::FEATURE_LEVEL;
+use andante_base::{feature::FEATURE_LEVEL, settings::ClusterSettings};
 use tonic::Status;
 
 use super::{
@@ -117,9 +117,7 @@ async fn carry_out(client: &Client, advice: Advice) -> Result<(), Status> {
             client.count(CLOCK_CONFIRMATIONS);
             answer?;
         }
-        Advice::LimitListenerCost(limit) => {
-            client.call(DEADLINE, &limit_listener_cost(limit)).await?;
-        }
+        Advice::SetUp => set_up(client).await?,
     }
     Ok(())
 }
@@ -135,6 +133,21 @@ async fn operate(client: &Client, spec: OperationSpec) -> Result<(), Status> {
         client.witness.markers.hit("advice-replaced-node");
     }
     Ok(())
+}
+
+async fn set_up(client: &Client) -> Result<(), Status> {
+    let read = client.call(DEADLINE, &v1::GetClusterSettingsRequest::default()).await?;
+    let settings = ClusterSettings::from(read.settings.unwrap_or_default());
+    let missing: Vec<&str> = settings.missing_defaults().iter().map(|(setting, _)| setting.name).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let request = v1::UpdateClusterSettingsRequest {
+        settings: Some(settings.with_safe_defaults().into()),
+        update_mask: mask(&missing),
+        ..Default::default()
+    };
+    client.call(DEADLINE, &request).await.map(drop)
 }
 
 /// Tries to finish a held upgrade.

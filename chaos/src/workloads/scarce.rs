@@ -85,22 +85,10 @@ async fn sell(client: Arc<Client>) {
     }
 }
 
-/// Asks for a slot of each campaign, and streams all placements.
+/// Asks for a slate in which each campaign can get a position, and streams all placements.
 async fn listen(client: Arc<Client>, _under_way: Arc<()>) {
-    let candidate = |(name, ..): (&str, u64, u64)| v1::Candidate {
-        track_id: campaigns::track(name, 0),
-        relevance: client.dice.unit(),
-    };
-    let request = v1::ScoreRequest {
-        listener_id: format!("listener-{}", client.next_call()),
-        surface: "radio".to_owned(),
-        market: "DE".to_owned(),
-        candidates: CAMPAIGNS.map(candidate).to_vec(),
-        slots: CAMPAIGNS.len() as u32,
-        ..Default::default()
-    };
-    let reply = scores::score_once(&client, client.any_node(), &request, DEADLINE).await;
-    for placement in reply.unwrap_or_default().placements {
+    let request = scores::near_misses(&client, CAMPAIGNS.map(|(name, ..)| campaigns::track(name, 0)).to_vec());
+    for placement in scores::build_once(&client, client.any_node(), &request).await.unwrap_or_default() {
         if client.dice.one_in(OFFLINE_ONE_IN) {
             // At the end of the window, other plays are most likely to have used the money.
             let delay_ms = HOLD_MIN_MS + client.plan.load.late_window_ms;

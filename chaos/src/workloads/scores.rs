@@ -15,6 +15,8 @@ pub(super) const DEADLINE: Duration = Duration::from_millis(400);
 /// The finished slates of this surface hold out a share of the listeners.
 const MEASURED_SURFACE: &str = "mix";
 const HOLD_OUT_SHARE: f64 = 0.2;
+/// By default, promotion may displace a quarter of the tracks.
+const POSITIONS_PER_PLACEMENT: u32 = 5;
 
 /// Makes one call, and tells the witness about it and its placements.
 pub(super) async fn score_once(
@@ -30,7 +32,23 @@ pub(super) async fn score_once(
     answer
 }
 
-/// Asks a node to build the slate of a request for offers, and returns its placements and hold-outs.
+/// A new listener's request for a slate that these tracks just miss. All of them can be promoted within the default limits.
+pub(super) fn near_misses(client: &Client, tracks: Vec<String>) -> v1::ScoreRequest {
+    let slate_length = POSITIONS_PER_PLACEMENT * tracks.len() as u32;
+    let organic = (0..slate_length).map(|number| (format!("organic-{number}"), 1.0));
+    let (track_ids, relevances) = organic.chain(tracks.into_iter().map(|track| (track, 0.999))).unzip();
+    v1::ScoreRequest {
+        listener_id: format!("listener-{}", client.next_call()),
+        surface: "radio".to_owned(),
+        market: "DE".to_owned(),
+        track_ids,
+        relevances,
+        slate_length,
+        ..Default::default()
+    }
+}
+
+/// Asks a node to build the slate of a score request, and returns its placements and hold-outs.
 pub(super) async fn build_once(
     client: &Client,
     node: usize,

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fs};
 use andante_api::v1;
 use andante_client::ClaimOptions;
 use andante_testkit::cluster::until;
+use andante_tools::verify::workload::request_for_slots;
 use serde_json::{Value, json};
 
 use super::duckdb::{DuckDb, FILES, SCHEMA, guide_query};
@@ -20,18 +21,20 @@ fn documented(table: &str) -> Vec<Value> {
     columns.lines().take_while(|line| *line != ");").map(words).collect()
 }
 
-/// Claims the offer of the first campaign for a listener, and reports a stream. Returns how many claims that took.
-pub(super) fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) -> u64 {
-    let mut claims = 0;
+/// Claims the offer of the first campaign for a listener, and reports a stream.
+pub(super) fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) {
     let token = until("a placed offer", || {
         let request = v1::ScoreRequest { listener_id: listener.into(), arm: 2, ..request([0]).into_score_request() };
         let offers = plays.runtime.block_on(plays.client.score(request)).ok()?.offers;
-        claims += offers.len() as u64;
         let claim = plays.client.claim_offers(&offers, ClaimOptions { hold_out, ..ClaimOptions::default() });
         Some(plays.runtime.block_on(claim).ok()?.pop()?.placement?.token)
     });
     plays.runtime.block_on(plays.client.report(vec![stream(token)])).expect("the report is answered");
-    claims
+}
+
+fn stream_a_slot(plays: &Plays) {
+    let score = || plays.runtime.block_on(plays.client.score(request_for_slots(request([0]))));
+    plays.report(&[until("a slot", || score().ok()?.placements.pop()).token]);
 }
 
 #[test]
@@ -46,20 +49,22 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     exporter.until_it_prints("recording", 1);
     let tokens = plays.bill(10);
     plays.reverse(&tokens[..2]);
-    let claims = stream_an_offer(&plays, "anna", false) + stream_an_offer(&plays, "ben", true);
+    stream_a_slot(&plays);
+    stream_an_offer(&plays, "anna", false);
+    stream_an_offer(&plays, "ben", true);
     plays.exits(0, "campaign pause load-1");
     plays.exits(0, "campaign update load-2 --label order=PO-8");
-    // The claims are the node's last records.
-    until("the files of the claims", || {
-        let printed = exporter.printed();
-        let files = printed.lines().filter(|line| line.contains("\"claims/"));
-        let rows = files.filter_map(|line| serde_json::from_str::<Value>(line).ok()?["rows"].as_u64());
-        (rows.sum::<u64>() == claims).then_some(())
+    let query = |sql: &str| duckdb.query(plays.cluster.dir(), sql);
+    // The claim of the hold-out is the node's last record.
+    until("the file of the last claim", || {
+        let has_files = ["\"feed/", "\"claims/"].iter().all(|table| exporter.printed().contains(table));
+        let held_out = "SELECT status FROM 'export/claims/v1/*/*.parquet' WHERE hold_out AND status = 'PLACED'";
+        (has_files && !query(held_out).is_empty()).then_some(())
     });
     exporter.terminate();
 
-    let query = |sql: &str| duckdb.query(plays.cluster.dir(), sql);
-    let paid = tokens.len() - 2 + 1;
+    // Two of the slates' plays were reversed, and the slot and the first offer have billed.
+    let paid = tokens.len() - 2 + 2;
     assert_eq!(duckdb.reconcile(&plays), [(earlier + paid) as u64 * PRICE_MICROS, 0]);
 
     let described = |table| {
@@ -84,8 +89,8 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
         ),
         (
             "SELECT DISTINCT {'track_id': track_id, 'relevance': relevance, 'arm': arm, 'score': score}
-             FROM 'export/decisions/v1/*/*.parquet' WHERE campaign IS NULL",
-            json!({"track_id": "unpromoted", "relevance": 0.25, "arm": 2, "score": null}),
+             FROM 'export/decisions/v1/*/*.parquet' WHERE campaign IS NULL AND arm = 2 AND track_id LIKE '%-0'",
+            json!({"track_id": "unpromoted-0", "relevance": 1.0, "arm": 2, "score": null}),
         ),
         (
             "SELECT list(DISTINCT decode(value)) FROM parquet_kv_metadata('export/*/*/*/*.parquet')
@@ -132,5 +137,5 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     // Without the files of claims, the guide's substitute still finds the placements of slots.
     fs::remove_dir_all(plays.path("export/claims")).expect("removes");
     let sql = format!("{};\n{}", guide_query("No claims."), guide_query("A training table."));
-    assert_eq!(query(&sql).iter().filter(|row| row["placed"] == true).count(), tokens.len());
+    assert_eq!(query(&sql).iter().filter(|row| row["placed"] == true).count(), 1);
 }

@@ -44,6 +44,7 @@ fn a_play_log_joined_with_the_feed_shows_exactly_the_unbilled_plays_and_fraud_is
     exporter.until_it_prints("recording", 1);
 
     // All plays are for the same few tracks and one listener, so only the id tells them apart.
+    plays.exits(0, "campaign update --for-owner label --frequency-cap none");
     let honest = place(&plays, "anna", 120);
     let farmed = place(&plays, "farm", 210);
     let mut log = String::from("token,stream_ms,hold_out\n");
@@ -89,9 +90,8 @@ fn a_play_log_joined_with_the_feed_shows_exactly_the_unbilled_plays_and_fraud_is
     assert_eq!(reversed["credited_micros"], farmed.len() as u64 * PRICE_MICROS);
     plays.exits(0, "feed run export --once");
     labels.extend(farmed.iter().map(|placement| (placement.placement_id.clone(), "reversed".to_owned())));
-    let views = guide_query("The decision log.").split_once(";\nCREATE VIEW claims").expect("two views").0;
     let table = format!("FROM ({}) WHERE placed", guide_query("A training table."));
-    let table = query(&format!("{views};\n{};\n{table}", guide_query("No claims.")));
+    let table = query(&format!("{};\n{table}", guide_query("The decision log.")));
     assert_eq!(pairs(&table, ["placement_id", "outcome"]), labels);
     assert!(table.iter().all(|row| row["probability"].as_f64().is_none_or(|p| p > 0.0 && p <= 1.0)));
 

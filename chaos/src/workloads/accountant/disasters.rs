@@ -39,12 +39,12 @@ impl Accountant<'_> {
             client.desk.order(Order::RecoverFirstNode).await;
             client.witness.markers.hit("accounts-recovered");
         }
-        let notes = self.caller.get(&v1::GetClusterStatusRequest::default()).await?.notes;
-        equal(
-            "whether the cluster is paused",
-            &notes.iter().any(|note| note.kind == Kind::ClusterPaused.name()),
-            &true,
-        )?;
+        // For a moment, the status may still show the restore instead.
+        let is_paused = async || {
+            let notes = self.caller.get(&v1::GetClusterStatusRequest::default()).await?.notes;
+            Ok(notes.iter().any(|note| note.kind == Kind::ClusterPaused.name()))
+        };
+        self.caller.expect("whether the cluster is paused", true, is_paused).await?;
         self.caller.get(&v1::ResumeClusterRequest {}).await?;
         let journal = self.read_journal(0).await?;
         equal(

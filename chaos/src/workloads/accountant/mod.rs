@@ -37,7 +37,7 @@ use crate::{
     world::client::{Client, Stage},
 };
 
-/// The recommended late window.
+/// The default late window.
 const LATE_WINDOW_MS: u64 = 7 * DAY_MS;
 const PRICE_MICROS: i64 = 10_000;
 /// The operator confirms a clock within this time, even if a fault is in the way.
