@@ -278,6 +278,7 @@ class Console(unittest.TestCase):
         tab.page.goto("/opt-ins")
         tab.page.set_input_files("[type=file]", sheet)
         tab.enter({"owner": "fjord"})
+        andante("cluster", "settings", "--set", "listener_cost_limit=0")
         tab.press("Show the difference")
         self.assertIn("need a limit on listener cost", tab.text())
         tab.check()

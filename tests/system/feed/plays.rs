@@ -18,8 +18,11 @@ use crate::common::{
 /// At least this many placements for one listener.
 fn place(plays: &Plays, listener: &str, count: usize) -> Vec<v1::Placement> {
     let mut placements = Vec::new();
+    let mut arm = 0;
     until("placements", || {
-        let request = v1::BuildSlateRequest { listener_id: listener.into(), ..request(0..CAMPAIGNS) };
+        // Equal offers of the same second would share their id.
+        arm += 1;
+        let request = v1::BuildSlateRequest { listener_id: listener.into(), arm, ..request(0..CAMPAIGNS) };
         placements.extend(plays.runtime.block_on(workload::place(&plays.client, &request)).ok()?);
         (placements.len() >= count).then_some(())
     });

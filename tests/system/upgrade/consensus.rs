@@ -59,13 +59,17 @@ fn play(usual: &Path, odd: &Path) {
     until_shard(&cluster, "an election", |shard| shard.leader != before.leader);
     load.run_one_phase();
     cluster.restart(1);
-    let last_log = cluster.until_healthy().shards[0].last_log;
+    cluster.until_healthy();
     load.end_period("during the election");
 
     // Only the other program can send the odd node a snapshot.
+    let failed_snapshots = |cluster: &Cluster| -> f64 {
+        let failed = |node: usize| cluster.members[node].metric("andante_snapshot_failed_snapshots_total");
+        (0..ODD).filter_map(failed).sum()
+    };
+    let failed_before = failed_snapshots(&cluster);
     cluster.kill(ODD);
-    let last_log = until_shard(&cluster, "a write", |shard| shard.last_log > last_log).last_log;
-    until_shard(&cluster, "the log to be purged", |shard| shard.last_log > last_log + 3 * SNAPSHOT_EVERY_ENTRIES);
+    until("the leader to purge what the odd node lacks", || (failed_snapshots(&cluster) > failed_before).then_some(()));
     cluster.restart(ODD);
     let installed = || cluster.members[ODD].metric("andante_snapshot_installed_snapshots_total");
     until("the odd node to install a snapshot", || installed().filter(|count| *count > 0.0));

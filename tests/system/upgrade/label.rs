@@ -145,7 +145,7 @@ fn upgrade_with_a_label((released_level, commit): Release) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let test = format!("a label's upgrade from level {released_level}");
     let Some(released) = or_skip(&test, unpack(commit, dir.path())) else { return };
-    let mode = Mode { program: released.clone(), ..Mode::counted() };
+    let mode = Mode { program: released.clone(), uses_slots: released_level < LEVEL_7.0, ..Mode::counted() };
     let mut cluster = mode.start(3);
     cluster.until_status("the released level", |status| status.feature_level == released_level);
     let mut label = Label::new(&cluster, &mode);
