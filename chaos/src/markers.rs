@@ -115,7 +115,6 @@ pub const ALL: &[(&str, &str)] = &[
     ("album-filled-its-cap", "one slate with a history had as many tracks of an album as its frequency cap allows"),
     ("slate-capped-by-history", "a slate had no track of an album that the request's history had used up"),
     ("claim-capped-by-history", "a claim was refused because of the entries in its history"),
-    ("history-sent-before-upgrade", "a node at the previous feature level said that it had ignored a history"),
     ("capped-token-without-replica", "a serve-only node issued its own token of a campaign with a frequency cap"),
     ("silent-placement-counted-for-cap", "unreported placements of closed allowances kept a campaign out of a slate"),
     ("runner-up-placed-without-replica", "a node without the replica gave a used-up campaign's place to the next one"),

@@ -61,9 +61,6 @@ impl ListedCaps {
         let given = check_marks(reply.used_history, built.placements())?;
         let history = request.history.as_ref();
         if !reply.used_history {
-            if history.is_some() {
-                self.markers.hit("history-sent-before-upgrade");
-            }
             return Ok(());
         }
         check_room(history, called_ms, given)?;

@@ -36,14 +36,16 @@ pub(super) fn draw(dice: &Dice, listener: &Listener) -> v1::BuildSlateRequest {
     }
     candidates.extend(campaigns::tracks(ALBUM).map(|track| candidate(track, CONTENDER)));
     candidates.push(candidate(campaigns::track(RUNNER_UP, 0), CONTENDER));
+    // A measured placement counts for the cap from its claim on, so it would not show whether an unreported one counts.
+    let is_measured = listener.is_held_out || !listener.is_silent;
     let mut request = v1::BuildSlateRequest {
         listener_id: listener.id.clone(),
         surface: RETURNING_SURFACE.to_owned(),
         market: "DE".to_owned(),
         candidates,
         slate_length: levels.len() as u32,
-        hold_out_share: HOLD_OUT_SHARE,
-        hold_out: Some(listener.is_held_out),
+        hold_out_share: if is_measured { HOLD_OUT_SHARE } else { 0.0 },
+        hold_out: is_measured.then_some(listener.is_held_out),
         history: listener.history(),
         ..Default::default()
     };
