@@ -237,8 +237,8 @@ async fn the_forecast_of_an_opt_in_follows_the_guardrails_in_its_owners_terms() 
         settings.listener_cost_limit = 0.5;
         settings.displaced_share_limit = 1.0;
     };
-    served.node.change_cluster_settings(allow, None, Instant::now() + TIMEOUT).await.expect("changes");
     send_traffic(&served.node).await;
+    served.node.change_cluster_settings(allow, None, Instant::now() + TIMEOUT).await.expect("changes");
     for (terms, has_plays) in [
         (v1::OwnerTerms::default(), true),
         (v1::OwnerTerms { max_boost_cap: Some(0.02), ..Default::default() }, false),

@@ -162,7 +162,7 @@ async fn no_secret_appears_in_a_log() {
 
     let roles = [v1::Role::Score, v1::Role::Outcome, v1::Role::Campaign].map(Into::into).to_vec();
     let request =
-        v1::CreateTokenRequest { name: "radio".into(), roles, ttl_ms: 0, owners: Vec::new(), all_owners: false };
+        v1::CreateTokenRequest { name: "radio".into(), roles, ttl_ms: 0, owners: Vec::new(), all_owners: true };
     let made = access.create_token(request).await.expect("is made").into_inner();
     let made_to_join = access.create_join_token(v1::CreateJoinTokenRequest { ttl_ms: 0 }).await.expect("is made");
     let made_to_join = made_to_join.into_inner().join_token;

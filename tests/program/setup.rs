@@ -71,8 +71,10 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
         let mode = fs::metadata(node.cluster.dir().join("secret")).expect("a file").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{line}");
     }
-    let (_, notes) = node.to_file(&seller, "owner add free --set credit-limit=none", "free");
-    assert!(notes.contains("has no credit limit"), "{notes}");
+    let (code, notes) = node.to_file(&seller, "owner add free --set credit-limit=none", "free");
+    assert!(code == 0 && !notes.contains("warning"), "{notes}");
+    assert_eq!(book(&read("free"), "unlimited", "1000000.00"), 0);
+    assert!(node.to_file(&seller, "owner add prepaid", "out").1.contains("only after a payment"));
 
     for line in ["owner pay lowtied 5.00 --reference a", "adjust a --owner lotwide --credit 5.00 --reason gift"] {
         assert!(node.to_file(&seller, line, "out").1.contains("Check the spelling"), "{line}");

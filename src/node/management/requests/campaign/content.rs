@@ -128,7 +128,8 @@ mod tests {
             mask::logged(before, after).into_iter().map(line).collect::<String>()
         };
         let full = full();
-        let empty = v1::CampaignSpec::default();
+        // A stored campaign always states its frequency cap.
+        let empty = v1::CampaignSpec { frequency_cap: Some(0), ..Default::default() };
         let expected = r#"name "spring" "" 3ee0b778864f0fbb
 owner "Fjörd" "" a2bc3bf98d01fa37
 labels "a-b=, a=z" "" 93184d64d87b158a

@@ -67,7 +67,9 @@ pub(super) async fn warnings(management: &Management, owners: &[v1::Owner], can_
     let restricts_labels = management.cluster_settings().restrict_labels;
     let has_no_credit = |owner: &&v1::Owner| {
         let record = record(management, &owner.name);
-        let gets_none = restricts_labels && record.limit_micros.or(management.default_limit_micros()).is_none();
+        // The terms of a trial are not stored yet.
+        let own_limit_micros = owner.own_terms.and_then(|terms| terms.credit_limit_micros).or(record.limit_micros);
+        let gets_none = restricts_labels && own_limit_micros.or(management.default_limit_micros()).is_none();
         owner.credit_limit_micros == Some(0)
             || (gets_none && owner.credit_limit_micros.is_none() && record.paid_micros == 0)
     };
