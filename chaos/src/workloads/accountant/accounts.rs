@@ -34,6 +34,15 @@ fn payment(owner: usize, reference: &str, micros: i64, corrects: bool) -> v1::Re
 
 impl Accountant<'_> {
     pub(super) async fn open_accounts(&mut self) -> Checked {
+        // No month closes without a currency, and these plans have not named one.
+        if !self.client.plan.load.recommended {
+            let request = v1::UpdateClusterSettingsRequest {
+                settings: Some(v1::ClusterSettings { currency: "EUR".into(), ..Default::default() }),
+                update_mask: mask(&["currency"]),
+                ..Default::default()
+            };
+            self.caller.get(&request).await?;
+        }
         let terms = Some(OwnerTerms {
             late_window_ms: Some(LATE_WINDOW_MS),
             allows_goals: Some(true),
