@@ -308,7 +308,7 @@ impl Worker {
                 self.waiting.make_contiguous().sort_by_key(|item| item.number);
                 return self.waiting.into_iter().map(|item| item.pending.take()).collect();
             }
-            let due = self.due().filter(|_| self.can_send());
+            let due = if self.can_send() { self.due() } else { None };
             tokio::select! {
                 message = accepted.recv(), if open => match message {
                     Some(message) => self.collect(message, &mut accepted),

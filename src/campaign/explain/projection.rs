@@ -145,7 +145,8 @@ impl Delivery {
     pub fn after_edit(&self, unedited: Outlook, after: Interval) -> Interval {
         let before = unedited.plays;
         let left = (self.most - self.billed - self.awaited).max(0.0);
-        let projected = self.further_plays(left, Some(unedited)).filter(|_| before.expected > 0.0 && left >= 1.0);
+        let has_plays_left = before.expected > 0.0 && left >= 1.0;
+        let projected = if has_plays_left { self.further_plays(left, Some(unedited)) } else { None };
         let further = match projected {
             // A campaign that keeps pace shows only that there is enough.
             Some((_, Basis::Pace)) if before.expected >= left => after,
