@@ -1,4 +1,4 @@
-"""What `build_slate` sends, repeats and falls back to."""
+"""What `build_slate` sends and repeats, and what it returns after a failure."""
 
 import math
 import random
@@ -11,7 +11,7 @@ from mocks import DEADLINE_S, LOST, Asyncio, Blocking, give
 
 from andante import Slate, TransientError
 from andante.candidates import Candidates, are_track_ids, is_track_id
-from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, Placement, ScoreRequest, ScoreResponse
+from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, Placement
 
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
 RELEVANCES = {"c": 0.8, "a": 1.0, "b": 0.9}
@@ -35,17 +35,6 @@ class Checks(unittest.TestCase):
             ids = [text[cuts[place] : cuts[place + 1]] for place in range(count)]
             self.assertEqual(are_track_ids(ids), all(map(is_track_id, ids)), ids)
 
-    def test_only_a_relevance_above_the_valid_range_is_a_pin(self):
-        table = [
-            ({}, []),
-            ({"a": 1e6, "b": 1e6, "c": -1e9}, []),
-            ({"a": math.nan, "b": 1.0}, []),
-            ({"a": math.nan, "b": math.nextafter(1e6, math.inf)}, ["b"]),
-            ({"a": 1.6e308, "b": 1.7e308}, ["b", "a"]),
-        ]
-        for relevances, pins in table:
-            self.assertEqual(Candidates(relevances).pins(2), pins, relevances)
-
     def test_every_relevance_becomes_a_float(self):
         for value, number in [(2, 2.0), (Decimal("0.5"), 0.5), ("1.5", 1.5), (None, math.nan), (10**400, math.nan)]:
             for given, expected in [([value, 1.0], [number, 1.0]), ([1.0, value], [1.0, number])]:
@@ -68,34 +57,34 @@ class BuiltSlates(Blocking):
         client.build_slate({f"t{number}": number for number in range(600)}, 2, **WHO)
         self.assertEqual(sorted(requests[0].relevances), list(range(100, 600)))
 
-    def test_an_older_node_and_a_faulty_candidate_get_a_request_for_offers(self):
-        client, requests = self.serve(grpc.StatusCode.UNIMPLEMENTED, ScoreResponse())
-        self.assertEqual(client.build_slate(RELEVANCES, 2, **WHO), Slate(["a", "b"]))
-        self.assertEqual(client.build_slate(RELEVANCES | {7: 2.0}, 2, **WHO), Slate([7, "a"]))
+    def test_an_invalid_id_is_sent_as_a_placeholder_and_comes_back(self):
+        first, second = "(faulty candidate 3)", "(faulty candidate 4)"
+        tracks = [{"track_id": first}, *BUILT.tracks]
+        client, requests = self.serve(BuildSlateResponse(tracks=tracks, displaced=[{"track_id": second}]))
+        slate = client.build_slate(RELEVANCES | {7: 2.0, "": 0.95}, 3, **WHO)
+        [sent] = requests
+        self.assertEqual((sent.track_ids[3:], sent.relevances[3:]), ([first, second], [2.0, 0.95]))
+        self.assertEqual((slate, slate.displaced), (Slate([7, "a", "c"], {"c": PLACEMENT}), [""]))
+
+    def test_huge_relevances_are_sent_unchanged(self):
+        client, requests = self.serve(BUILT)
+        client.build_slate(RELEVANCES | {"q": 2e6, "p": math.inf}, 4, **WHO)
+        self.assertEqual((requests[0].track_ids[3:], requests[0].relevances[3:]), (["q", "p"], [2e6, math.inf]))
+
+    def test_a_slate_that_leaves_no_room_for_promotion_needs_no_call(self):
+        client, requests = self.serve(BUILT)
         self.assertEqual(client.build_slate({}, 2, **WHO), Slate([]))
-        self.assertEqual(list(map(type, requests)), [BuildSlateRequest, ScoreRequest, ScoreRequest])
-
-    def test_pins_are_sent_with_a_valid_relevance_and_come_back_in_their_true_order(self):
-        placeholders = [{"track_id": f"(faulty candidate {position})"} for position in (3, 4)]
-        client, requests = self.serve(
-            BuildSlateResponse(tracks=[*placeholders, *BUILT.tracks], displaced=BUILT.displaced)
-        )
-        slate = client.build_slate(RELEVANCES | {"q": 2e6, "p": float("inf")}, 4, **WHO)
-        self.assertEqual(requests[0].relevances, [0.8, 1.0, 0.9, 1e6, 1e6])
-        self.assertEqual(slate, Slate(["p", "q", "a", "c"], {"c": PLACEMENT}))
-        self.assertAlmostEqual(slate.listener_cost, 0.1 / 1.9)
-
-    def test_pins_that_a_node_could_misplace_get_a_request_for_offers(self):
-        client, requests = self.serve(ScoreResponse())
-        for high in [{"q": 2e6, "r": 2e6}, {"q": 6e5}]:
-            self.assertEqual(client.build_slate(RELEVANCES | high | {"p": 3e6}, 2, **WHO), Slate(["p", "q"]))
-        self.assertEqual(list(map(type, requests)), [ScoreRequest] * 2)
+        self.assertEqual(client.build_slate(RELEVANCES, 0, **WHO), Slate([]))
+        many = {f"t{number}": number for number in range(600)}
+        self.assertEqual(client.build_slate(many, 501, **WHO), Slate(list(reversed(many))[:501]))
+        self.assertEqual(requests, [])
 
     def test_a_refusal_is_logged_and_gives_the_slate_without_promotion(self):
-        client, _ = self.serve(grpc.StatusCode.INVALID_ARGUMENT)
-        with self.assertLogs("andante", "WARNING"):
-            slate = client.build_slate(RELEVANCES, 2, **WHO)
-        self.assertEqual((slate.tracks, slate.error.code()), (["a", "b"], grpc.StatusCode.INVALID_ARGUMENT))
+        for code in [grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.UNIMPLEMENTED]:
+            client, requests = self.serve(code)
+            with self.assertLogs("andante", "WARNING"):
+                slate = client.build_slate(RELEVANCES, 2, **WHO)
+            self.assertEqual((slate.tracks, slate.error.code(), len(requests)), (["a", "b"], code, 1))
 
     def test_only_the_first_reply_with_invalid_candidates_is_logged(self):
         replies = [BuildSlateResponse(tracks=BUILT.tracks, invalid_candidates=count) for count in (0, 2, 3)]

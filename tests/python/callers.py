@@ -20,7 +20,8 @@ def built(client: Any, deadline_s: float = DEADLINE_S, listener: str = "anna") -
 
 
 def promoted(client: Any, deadline_s: float = DEADLINE_S, listener: str = "anna") -> Slate:
-    return client.promote({"a": 1}, 1, listener_id=listener, surface="radio", market="SE", score_deadline_s=deadline_s)
+    who = {"listener_id": listener, "surface": "radio", "market": "SE"}
+    return client.promote({"a": 1}, list, score_deadline_s=deadline_s, **who)
 
 
 def reply_to(request: Any) -> Any:

@@ -1,13 +1,13 @@
 """What a history keeps, and which requests carry it."""
 
+import json
 import unittest
 from datetime import datetime, timedelta, timezone
 
-import grpc
 from mocks import DEADLINE_S, Asyncio, Blocking
-from slates import OPTIONS, RELEVANCES, offers, placed
+from slates import OPTIONS, RELEVANCES, best, offers, placed
 
-from andante import History, ListenerHistory, Slate
+from andante import History, Slate
 from andante.v1.score_pb2 import BuildSlateResponse, ClaimResponse, Placement, ScoreResponse
 
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
@@ -17,6 +17,11 @@ MILLISECOND = timedelta(milliseconds=1)
 STORED = (
     '{"campaigns":["spring","summer"],"times_ms":[1800000000000,1800000000000],'
     '"token_hashes":[3398926610,1042540566],"recent_from_ms":0,"skipped_ms":{"d":1800000000000}}'
+)
+# What the class ListenerHistory of version 0.8.0 has stored.
+STORED_WITHOUT_CAMPAIGNS = (
+    '{"promoted_ms":[1799999999999,1800000000000],'
+    '"skipped_ms":{"b":1799999999999,"d":1800000000000,"elsewhere":1800000000000}}'
 )
 
 
@@ -45,6 +50,31 @@ class Histories(unittest.TestCase):
         history.record(slate("x", "y"), NOW + timedelta(days=7) + MILLISECOND)
         self.assertEqual(history.to_message().campaigns, ["x", "y", "x", "y"])
 
+    def test_promotions_without_a_campaign_count_for_the_listener_until_they_expire(self):
+        history = History.from_json(History.from_json(STORED_WITHOUT_CAMPAIGNS).to_json())
+        self.assertEqual((history.promoted_recently, history.skipped_track_ids), (2, ["b", "d", "elsewhere"]))
+        self.assertEqual((history.to_message().campaigns, history.to_message().times_ms), ([], []))
+
+        history.record(slate("spring", "summer"), NOW)
+        history.forget(NOW, NOW)
+        self.assertEqual((history.promoted_recently, history.skipped_track_ids), (3, ["d", "elsewhere"]))
+        self.assertEqual(History.from_json(history.to_json()), history)
+        history.record(Slate([]), NOW + timedelta(days=7) + MILLISECOND)
+        self.assertEqual(history.promoted_recently, 0)
+        self.assertEqual(History.from_json('{"promoted_ms":[],"skipped_ms":{}}'), History())
+
+    def test_a_history_keeps_the_latest_skip_of_its_latest_tracks(self):
+        history = History()
+        for track, later_ms in [("a", 30), ("b", 29), ("a", 5), ("", 40), (7, 40)]:
+            history.record_skip(track, NOW + later_ms * MILLISECOND)
+        self.assertEqual(history.skipped_track_ids, ["a", "b"])
+        history.forget(NOW, NOW + 30 * MILLISECOND)
+        self.assertEqual(history.skipped_track_ids, ["a"])
+        for later_ms in range(100, 700):
+            history.record_skip(f"t{later_ms}", NOW + later_ms * MILLISECOND)
+        skipped_ms = json.loads(history.to_json())["skipped_ms"]
+        self.assertEqual((len(skipped_ms), min(skipped_ms.values())), (500, 1_800_000_000_200))
+
     def test_an_unused_placement_stays_if_it_counts_for_lift(self):
         for flags, kept in [(0, []), (4, ["spring"])]:
             placement = Placement(campaign="spring", token=bytes([3] * 47 + [flags] + [3] * 16))
@@ -68,7 +98,12 @@ class Histories(unittest.TestCase):
         self.assertRaises(ValueError, history.record_skip, "t", too_early)
         self.assertEqual(history, History())
         for text, cause in [
-            (ListenerHistory().to_json(), "stored ListenerHistory"),
+            ("", "line 1"),
+            ("{}", "must have the lists"),
+            ('{"promoted_ms":["1"],"skipped_ms":{}}', "'1' is not a plausible time"),
+            ('{"promoted_ms":7,"skipped_ms":{}}', "must be a list"),
+            ('{"promoted_ms":[],"skipped_ms":[]}', "must have the lists"),
+            ('{"promoted_ms":[],"skipped_ms":{},"campaigns":7}', "must have the lists"),
             ("[]", "must have the lists"),
             (STORED[:40], "line 1"),
             (STORED.replace("[1800000000000,", "[1800000000,"), "1800000000 is not a plausible time"),
@@ -82,35 +117,26 @@ class Histories(unittest.TestCase):
 
 
 class Requests(Blocking):
-    def test_an_empty_history_is_sent_and_a_listener_history_is_not(self):
+    def test_an_empty_history_is_sent(self):
         client, requests = self.serve(BuildSlateResponse())
-        for history in [History(), ListenerHistory([1]), None]:
+        for history in [History(), None]:
             client.build_slate(RELEVANCES, 2, history=history, **WHO)
-        self.assertEqual([request.HasField("history") for request in requests], [True, False, False])
+        self.assertEqual([request.HasField("history") for request in requests], [True, False])
 
     def test_every_request_and_every_claim_carries_the_history(self):
         offered = [ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[placed("c")])]
         kept = BuildSlateResponse(kept_own_slate=True)
-        client, requests = self.serve(kept, grpc.StatusCode.UNIMPLEMENTED, *offered * 3)
+        client, requests = self.serve(kept, kept, *offered * 2)
         history = History.from_json(STORED)
         past = {"history": history, "skipped_track_ids": ["a"]}
         client.build_own_slate(RELEVANCES, ["b", "a"], **past, **WHO)
         client.build_slate(RELEVANCES, 2, **past, **WHO)
-        client.promote(RELEVANCES, 2, **past, **OPTIONS)
-        client.claim(client.offers(RELEVANCES, **past, **WHO).offers, history=history, deadline_s=DEADLINE_S)
-        self.assertEqual([(sent.history, sent.promoted_recently) for sent in requests], [(history.to_message(), 2)] * 8)
+        client.promote(RELEVANCES, best(2), **past, **OPTIONS)
+        reply = client.offers(RELEVANCES, slate_length=2, **past, **WHO)
+        client.claim(reply.offers, history=history, deadline_s=DEADLINE_S)
+        self.assertEqual([(sent.history, sent.promoted_recently) for sent in requests], [(history.to_message(), 2)] * 6)
         skipped = [sorted(sent.skipped_track_ids) for sent in requests if hasattr(sent, "skipped_track_ids")]
-        self.assertEqual(skipped, [["a", "d"]] * 5)
-
-    def test_a_request_with_slots_carries_the_history(self):
-        client, requests = self.serve(ScoreResponse())
-        history = History.from_json(STORED)
-        client.slots(RELEVANCES, 1, slate_length=2, history=history, skipped_track_ids=["a"], **WHO)
-        client.slots(RELEVANCES, 1, slate_length=2, **WHO)
-        sent = requests[0]
-        self.assertEqual((sent.history, sent.promoted_recently), (history.to_message(), 2))
-        self.assertEqual(sorted(sent.skipped_track_ids), ["a", "d"])
-        self.assertFalse(requests[1].HasField("history"))
+        self.assertEqual(skipped, [["a", "d"]] * 4)
 
 
 class AsyncRequests(Asyncio, Requests):

@@ -1,5 +1,6 @@
 """Both clients, the example and the README against the real nodes in ANDANTE_ADDR, ANDANTE_CA and ANDANTE_TOKEN."""
 
+import math
 import os
 import re
 import subprocess
@@ -12,9 +13,10 @@ from decimal import Decimal
 from pathlib import Path
 
 from mocks import DEADLINE_S, Asyncio, Blocking
+from slates import best
 
 import andante
-from andante import Client, History, ListenerHistory, impression, last_report, not_used, saved, status_name
+from andante import Client, History, impression, last_report, not_used, saved, status_name
 from andante.v1.campaign_pb2 import DELIVERY_CONDITION_IN_FLIGHT, WatchPacingRequest
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
@@ -27,6 +29,9 @@ ADDRESSES = os.environ["ANDANTE_ADDR"]
 ACCESS = {"ca_pem": Path(os.environ["ANDANTE_CA"]).read_bytes(), "token": os.environ["ANDANTE_TOKEN"]}
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE"}
 PATIENT = {"deadline_s": DEADLINE_S}
+ORGANIC = dict.fromkeys("abcde", 1.0)
+# Anna's point is 0.59.
+HELD_OUT = {"listener_id": "anna", "hold_out_share": 0.6}
 # The budget is so large that pacing never holds an offer back.
 MONEY = {"budget": Decimal(1_000_000), "price": Decimal("0.02")}
 
@@ -54,17 +59,18 @@ class Live(Blocking):
         self.settings = {"owner": self.name, "track_ids": [self.name], "end": timedelta(hours=2), **MONEY}
 
     def promote(self, **options):
-        """Returns the first slate with a claim. By default it is for a new listener, who has reached no cap."""
-        who = WHO | {"listener_id": uuid.uuid4().hex}
-        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **who, **options}
-        relevances = {"organic": 1.0, self.name: 0.99}
-        return until(lambda: self.andante.promote(relevances, 1, **options), lambda s: s.placements or s.held_out)
+        """Returns the first slate with a token. By default it is for a new listener, who has reached no cap."""
+        options = WHO | {"listener_id": uuid.uuid4().hex} | PATIENT | options
+        relevances = ORGANIC | {self.name: 0.999}
+        return until(
+            lambda: self.andante.build_slate(relevances, len(ORGANIC), **options), lambda s: s.placements or s.held_out
+        )
 
     def test_last_reports_bill_or_free_their_money_and_hold_outs_never_bill(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
         streamed, skipped, unused = (self.promote().placements[self.name] for _ in range(3))
-        control = self.promote(hold_out=True, arm=2)
-        self.assertEqual((control.tracks, control.placements), (["organic"], {}))
+        control = self.promote(arm=2, **HELD_OUT)
+        self.assertEqual((control.tracks, control.placements), (list(ORGANIC), {}))
         table = [
             (impression(streamed), "RECORDED"),
             (last_report(streamed, 187_000), "BILLED"),
@@ -88,22 +94,21 @@ class Live(Blocking):
         rival, near = f"{self.name}-rival", f"{self.name}-near"
         self.andante.create_campaign(self.name, **self.settings | {"track_ids": [self.name, rival, near]}, **PATIENT)
         relevances = {"first": 1.0, "second": 0.99, rival: 0.98, near: 0.97, self.name: 0.96}
-        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
-        slate = until(lambda: self.andante.promote(relevances, 3, organic_depth=4, **options), lambda s: s.placements)
+        options = {"organic_depth": 4, "score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
+        slate = until(lambda: self.andante.promote(relevances, best(3), **options), lambda s: s.placements)
         self.assertEqual((slate.tracks, slate.displaced), (["first", self.name, rival], ["second"]))
         self.assertEqual({(o.track_id, o.protects) for o in slate.offers}, {(self.name, False), (rival, True)})
         self.assertAlmostEqual(slate.listener_cost, 0.03 / 2.97)
 
-        limits = {"slate_length": 3, "skipped_track_ids": [near], **WHO, **PATIENT}
-        reply = until(lambda: self.andante.slots(relevances, 2, **limits), lambda reply: reply.placements)
-        self.assertEqual([placement.track_id for placement in reply.placements], [self.name])
-        self.assertEqual(set(reply.slate), {self.name, "first", rival})
+        limits = {"skipped_track_ids": [near], **WHO, **PATIENT}
+        slate = until(lambda: self.andante.build_slate(relevances, 3, **limits), lambda s: s.placements)
+        self.assertEqual((slate.tracks, list(slate.placements)), (["first", self.name, rival], [self.name]))
 
     def test_a_history_counts_both_groups_and_keeps_a_skipped_track_from_promotion(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
-        history, now = ListenerHistory(), datetime.now(timezone.utc)
-        for hold_out in [False, True]:
-            history.record(self.promote(history=history, hold_out=hold_out), now)
+        history, now = History(), datetime.now(timezone.utc)
+        for group in [{}, HELD_OUT]:
+            history.record(self.promote(history=history, **group), now)
         self.assertEqual(history.promoted_recently, 2)
         history.record_skip(self.name, now)
         limits = {"slate_length": 1, "skipped_track_ids": history.skipped_track_ids, "explain": True, **WHO, **PATIENT}
@@ -126,15 +131,17 @@ class Live(Blocking):
         history.record_not_used(slate.placements[self.name])
         until(lambda: build(history), lambda s: s.placements)
 
-    def test_faulty_input_never_breaks_promote(self):
+    def test_faulty_input_never_breaks_a_slate(self):
         self.andante.create_campaign(self.name, **self.settings, **PATIENT)
         relevances = {f"t{number}": 0.5 for number in range(600)} | {7: 1.0, "x" * 65: 1.0, "": None, self.name: 0.99}
-        options = {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
-        slate = until(lambda: self.andante.promote(relevances, 2, **options), lambda s: s.placements or s.error)
-        self.assertEqual((slate.tracks, slate.displaced, slate.error), ([7, self.name], ["x" * 65], None))
+        relevances |= {"huge": 2e6, "infinite": math.inf}
+        options = WHO | PATIENT
+        slate = until(lambda: self.andante.build_slate(relevances, 4, **options), lambda s: s.placements or s.error)
+        self.assertEqual(slate.tracks, ["infinite", "huge", 7, self.name])
+        self.assertEqual((slate.displaced, slate.error), (["x" * 65], None))
         for field in ["market", "listener_id"]:
-            slate = self.andante.promote(relevances, 2, **options | {field: ""})
-            self.assertEqual((slate.tracks, list(slate.error.violations)), ([7, "x" * 65], [field]))
+            slate = self.andante.build_slate(relevances, 4, **options | {field: ""})
+            self.assertEqual((slate.tracks, list(slate.error.violations)), (["infinite", "huge", 7, "x" * 65], [field]))
 
     def test_a_reversal_is_a_credit_in_the_ledger_the_report_and_the_feed(self):
         self.andante.create_feed_reader(self.name, **PATIENT)

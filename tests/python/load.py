@@ -1,4 +1,4 @@
-"""Asks for scores and reports outcomes until standard input ends; then prints the counts as JSON.
+"""Asks for slates and reports outcomes until standard input ends; then prints the counts as JSON.
 
 Any call that fails ends it at once.
 """
@@ -13,25 +13,26 @@ from pathlib import Path
 
 from andante import Client
 from andante.v1.outcome_pb2 import OUTCOME_KIND_STREAM, OutcomeEvent, OutcomeStatus
-from andante.v1.score_pb2 import Candidate, ScoreRequest
 
 LISTENERS = 4
 PAUSE_S = 0.05
 # Only a bug takes longer, even if the machine is busy.
 DEADLINE_S = 30
+RELEVANCES = dict.fromkeys("abcde", 1.0) | {"nl-01": 0.999}
 
 
 def listen(client, listener, ended):
     counts = Counter()
-    candidates = [Candidate(track_id="nl-01", relevance=0.9)]
-    request = ScoreRequest(surface="radio", market="SE", slots=1, candidates=candidates)
     try:
         while not ended.wait(PAUSE_S):
             # A returning listener would soon reach the frequency cap.
-            request.listener_id = f"{listener}-{counts['scores']}"
-            reply = client.score(request, DEADLINE_S)
+            who = {"listener_id": f"{listener}-{counts['scores']}", "surface": "radio", "market": "SE"}
+            slate = client.build_slate(RELEVANCES, 5, deadline_s=DEADLINE_S, **who)
+            if slate.error:
+                raise slate.error
             events = [
-                OutcomeEvent(token=p.token, kind=OUTCOME_KIND_STREAM, stream_ms=187_000) for p in reply.placements
+                OutcomeEvent(token=placement.token, kind=OUTCOME_KIND_STREAM, stream_ms=187_000)
+                for placement in slate.placements.values()
             ]
             counts["scores"] += 1
             counts.update(OutcomeStatus.Name(result.status) for result in client.report(events, DEADLINE_S))

@@ -95,7 +95,7 @@ class Prepared(
 
     BuildSlate = Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
     Reverse = AcknowledgeFeed = BookAdjustment = answer
-    GetOwner = ListOwners = ListJournal = SetTerms = SetCreditLimit = RecordPayment = SetSuspension = answer
+    GetOwner = ListOwners = ListJournal = SetTerms = RecordPayment = SetSuspension = answer
     PutTracks = RemoveTracks = GetTracks = ListTracks = answer
     ListSelectedTracks = ExportOptIns = answer
     WatchPacing = ReadFeed = stream

@@ -34,7 +34,7 @@ class OwnSlates(Blocking):
             self.assertEqual((sent.track_ids, sent.relevances), (["b", "a", "c", "d"], [0.5, 0.9, 0.4, 0.6]))
             self.assertEqual(sent.skipped_track_ids, ["c"])
 
-    def test_the_reply_of_an_older_node_is_released(self):
+    def test_a_reply_that_has_not_kept_the_order_is_released(self):
         self.set_constant("andante.slate_calls.SCORE_DEADLINE_S", DEADLINE_S)
         held_out = Placement(track_id="d", token=b"d")
         by_relevance = BuildSlateResponse(tracks=[{"track_id": "a"}, PROMOTED], held_out=[held_out], listener_cost=0.1)

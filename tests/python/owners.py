@@ -42,22 +42,23 @@ class Owners(Blocking):
         self.assertEqual(listed, [("", None, None), ("north", 0, None)])
 
     def test_a_limit_of_zero_differs_from_none_and_a_payment_is_repeated_with_its_reference(self):
-        limited = messages.SetCreditLimitResponse()
+        limited = messages.SetTermsResponse()
         paid = messages.RecordPaymentResponse(owner={"credit_limit_micros": 5_000_000})
         client, requests = self.serve(limited, limited, LOST, paid)
         for limit in 0, None:
-            client.set_credit_limit("north", limit)
-        self.assertEqual([request.HasField("credit_limit_micros") for request in requests], [True, False])
+            client.set_terms("north", {"credit_limit": limit})
+        self.assertEqual([request.terms.credit_limit_micros for request in requests], [0, -1])
+        self.assertTrue(requests[0].terms.HasField("credit_limit_micros"))
         self.assertEqual(client.record_payment("north", "5.00", "r", deadline_s=DEADLINE_S).credit_limit, 5)
         payment = messages.RecordPaymentRequest(owner="north", amount_micros=5_000_000, reference="r")
         self.assertEqual(requests[2:], [payment, payment])
 
     def test_a_payment_and_a_new_limit_pass_their_warnings_on(self):
         paid = messages.RecordPaymentResponse(warnings=["cancelled"])
-        limited = messages.SetCreditLimitResponse(warnings=["uncovered"])
+        limited = messages.SetTermsResponse(warnings=["uncovered"])
         client, _ = self.serve(paid, limited)
         self.assertEqual(client.record_payment("north", 5, "r").warnings, ["cancelled"])
-        self.assertEqual(client.set_credit_limit("north", 0).warnings, ["uncovered"])
+        self.assertEqual(client.set_terms("north", {"credit_limit": 0}).warnings, ["uncovered"])
 
     def test_a_suspension_begins_and_ends(self):
         client, _ = self.serve(

@@ -8,8 +8,8 @@ import grpc
 
 from andante.v1.campaign_pb2 import GetCampaignRequest
 from andante.v1.campaign_pb2_grpc import CampaignServiceStub
-from andante.v1.score_pb2 import Candidate, ScoreRequest
-from andante.v1.score_pb2_grpc import ScoreServiceStub
+from andante.v1.score_pb2 import BuildSlateRequest, Candidate
+from andante.v1.score_pb2_grpc import SlateServiceStub
 
 credentials = grpc.ssl_channel_credentials(Path(os.environ["ANDANTE_CA"]).read_bytes())
 options = [
@@ -22,6 +22,7 @@ for compression in (grpc.Compression.NoCompression, grpc.Compression.Gzip):
     with grpc.secure_channel(address, credentials, options, compression) as channel:
         answer = CampaignServiceStub(channel).GetCampaign(GetCampaignRequest(name="spring-ep"), metadata=token)
         candidates = [Candidate(track_id="nl-01", relevance=0.9)]
-        request = ScoreRequest(listener_id="anna", surface="radio", market="SE", candidates=candidates)
-        scores = ScoreServiceStub(channel).Score(request, metadata=token).scores
-        print(answer.campaign.spec.name, len(scores))
+        request = BuildSlateRequest(listener_id="anna", surface="radio", market="SE", candidates=candidates)
+        request.slate_length = 1
+        tracks = SlateServiceStub(channel).BuildSlate(request, metadata=token).tracks
+        print(answer.campaign.spec.name, len(tracks))

@@ -10,20 +10,24 @@ import socket
 import subprocess
 import sys
 import time
+import uuid
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
+from itertools import cycle, islice
 from pathlib import Path
 from typing import TypeVar
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
-from andante import Client, TransientError
-from andante.v1.score_pb2 import ScoreRequest
+from andante import Client, RefusedError, TransientError
 
 PATIENCE_S = 180
+# By default, promotion may displace a quarter of a slate. These numbers keep a request within 500 candidates.
+PROMOTED_MAX = 80
+ORGANIC_PER_PROMOTED = 5
 MAPPING = {
     "token_field": "promo.token",
     "kind_field": "event",
@@ -106,13 +110,18 @@ class Cluster:
 
     def place(self, count: int) -> list[bytes]:
         tokens: list[bytes] = []
-        request = ScoreRequest(surface="radio", market="SE", track_ids=self._tracks, slots=len(self._tracks))
-        request.relevances.extend([1] * len(self._tracks))
+        promoted_count = min(PROMOTED_MAX, len(self._tracks))
+        organic = {f"organic-{number}": 1.0 for number in range(ORGANIC_PER_PROMOTED * promoted_count)}
+        promoted = cycle(self._tracks)
 
         def more() -> bool:
-            request.listener_id = f"listener-{len(tokens)}"
-            with suppress(TransientError):
-                tokens.extend(placement.token for placement in self.client.score(request, 10).placements)
+            relevances = organic | dict.fromkeys(islice(promoted, promoted_count), 0.999)
+            # A returning listener would soon reach the frequency cap.
+            who = {"listener_id": uuid.uuid4().hex, "surface": "radio", "market": "SE"}
+            slate = self.client.build_slate(relevances, len(organic), deadline_s=10, **who)
+            if isinstance(slate.error, RefusedError):
+                raise slate.error
+            tokens.extend(placement.token for placement in slate.placements.values())
             return len(tokens) >= count
 
         until("placements", more, 0)

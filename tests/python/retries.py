@@ -18,7 +18,7 @@ from andante.v1.score_pb2_grpc import ScoreServiceStub
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE"}
 PLACED = score_pb2.ClaimResponse(results=[{"status": "CLAIM_STATUS_PLACED"}])
 LIFTED = score_pb2.ScoreResponse(
-    scores=[{"track_id": "a", "score": 0.5, "campaign": "spring"}],
+    offers=[{"track_id": "a", "score": 0.5, "campaign": "spring"}],
     decisions=[{"track_id": "a", "score": 0.5}],
     coverage={"shards_asked": 1},
 )
@@ -32,35 +32,19 @@ class Retries(Blocking):
         reserved.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{reserved.getsockname()[1]}"
 
-    def test_a_score_whose_answer_is_lost_gets_no_placements_and_no_lifts(self):
-        table = [
-            ({"candidates": [{"track_id": "a", "relevance": 1}]}, [{"track_id": "a"}]),
-            ({"track_ids": ["a"], "relevances": [1]}, []),
-        ]
-        for candidates, scores in table:
-            with self.subTest(candidates=candidates):
-                client, requests = self.serve(LOST, LIFTED)
-                request = score_pb2.ScoreRequest(listener_id="anna", slots=2, **candidates)
-                reply = client.score(request, DEADLINE_S)
-                self.assertEqual([(sent.listener_id, sent.slots) for sent in requests], [("anna", 2), ("anna", 0)])
-                self.assertEqual(reply, score_pb2.ScoreResponse(scores=scores, coverage=LIFTED.coverage))
-                self.assertEqual(request.slots, 2, "the caller's request is unchanged")
-
-    def test_a_score_keeps_its_slots_if_no_node_has_worked_on_it(self):
-        client, requests = self.serve(DRAINING, LIFTED)
-        self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
-        self.assertEqual([request.slots for request in requests], [2, 2])
-
-    def test_a_preview_keeps_its_scores_after_a_lost_answer(self):
-        client, _ = self.serve(LOST, LIFTED)
-        self.assertEqual(client.score(score_pb2.ScoreRequest(), DEADLINE_S), LIFTED)
+    def test_a_score_is_repeated_unchanged(self):
+        client, requests = self.serve(DRAINING, LOST, LIFTED)
+        request = score_pb2.ScoreRequest(offers=True, slate_length=1, **WHO)
+        self.assertEqual(client.score(request, DEADLINE_S), LIFTED)
+        self.assertEqual(requests, [request] * 3)
 
     def test_offers_travel_as_packed_lists_and_are_repeated(self):
         reply = score_pb2.ScoreResponse(offers=[{"track_id": "b", "score": 0.5}])
         client, requests = self.serve(LOST, reply)
-        self.assertEqual(client.offers({"a": 2, "b": 1.5}, arm=3, explain=True, deadline_s=DEADLINE_S, **WHO), reply)
+        options = {"slate_length": 1, "arm": 3, "explain": True, **WHO}
+        self.assertEqual(client.offers({"a": 2, "b": 1.5}, deadline_s=DEADLINE_S, **options), reply)
         lists = {"track_ids": ["a", "b"], "relevances": [2, 1.5]}
-        self.assertEqual(requests, [score_pb2.ScoreRequest(offers=True, arm=3, explain=True, **lists, **WHO)] * 2)
+        self.assertEqual(requests, [score_pb2.ScoreRequest(offers=True, **lists, **options)] * 2)
 
     def test_a_claim_is_not_repeated_after_it_may_have_reached_a_node(self):
         for failure in [LOST, grpc.StatusCode.INTERNAL, Refusal(grpc.StatusCode.DEADLINE_EXCEEDED, "DEADLINE")]:
@@ -97,7 +81,7 @@ class Retries(Blocking):
             lambda: client.score(score_pb2.ScoreRequest(), DEADLINE_S),
             lambda: client.report([outcome_pb2.OutcomeEvent()], DEADLINE_S),
             lambda: client.claim([b"quote"], deadline_s=DEADLINE_S),
-            lambda: client.offers({"a": 1}, deadline_s=DEADLINE_S, **WHO),
+            lambda: client.offers({"a": 1}, slate_length=1, deadline_s=DEADLINE_S, **WHO),
         ]
         for number, call in enumerate(calls, start=1):
             with self.assertRaises(grpc.RpcError) as refused:
@@ -160,21 +144,20 @@ class Retries(Blocking):
     def test_a_node_that_comes_back_in_another_cluster_gets_no_calls(self):
         ours, other = "a" * 32, "b" * 32
         # In turns: the wrong node is met first, as by a client that was started after it had lost its volume.
-        nodes = [self.node(Prepared([score_pb2.ScoreResponse()], cluster)) for cluster in (other, ours, ours)]
+        nodes = [self.node(Prepared([PLACED], cluster)) for cluster in (other, ours, ours)]
         client = self.client([address for address, _ in nodes])
         self.until_connected(client)
         for _ in range(12):
-            client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
-        done = [[request.slots for request in prepared.requests] for _, prepared in nodes]
-        self.assertLessEqual(len(done[0]), 2, "until the third node was met")
-        every = [slots for of_node in done for slots in of_node]
-        self.assertEqual(every, [1] * 12, "nothing was done twice, and no placement was given up")
+            client.claim([b"quote"], deadline_s=DEADLINE_S)
+        done = [len(prepared.requests) for _, prepared in nodes]
+        self.assertLessEqual(done[0], 2, "until the third node was met")
+        self.assertEqual(sum(done), 12, "nothing was done twice, and no placement was given up")
         # It has found its data; the client learns that when it connects again.
         nodes[0][1].cluster = ours
         client._nodes.home.forget(client._nodes.channels[0])
-        before = len(done[0])
+        before = done[0]
         for _ in range(12):
-            client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
+            client.claim([b"quote"], deadline_s=DEADLINE_S)
         self.assertGreaterEqual(len(nodes[0][1].requests), before + 3)
 
     def test_a_node_that_never_answers_gets_no_attempt_even_through_an_interceptor(self) -> None:
@@ -189,7 +172,7 @@ class Retries(Blocking):
             client = self.client([f"127.0.0.1:{silent.getsockname()[1]}", address])
         with mock.patch.object(client._nodes, "_send", wraps=client._nodes._send) as send:
             for _ in range(4):
-                client.score(score_pb2.ScoreRequest(slots=1), DEADLINE_S)
+                client.score(score_pb2.ScoreRequest(), DEADLINE_S)
         self.assertEqual(send.call_count, 4)
 
     def test_a_node_that_has_found_its_data_unnoticed_gets_calls_again(self) -> None:
@@ -253,13 +236,14 @@ class Retries(Blocking):
         def grow(request, context):
             named.extend(addresses)
             until_open(3)
-            return LIFTED
+            return PLACED
 
         name, _ = self.node(Prepared([grow]))
         with mock.patch.multiple(channels, look_up=lambda name: list(named), LOOK_UP_EVERY_S=0.05):
             with mock.patch("andante.nodes.is_name", lambda address: True):
                 client = self.client([name])
-            self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
+            # A claim is never repeated, so it would fail if its channel were closed too early.
+            self.assertEqual(client.claim([b"quote"], deadline_s=DEADLINE_S), list(PLACED.results))
             until_open(2)
             client.close()
 
@@ -299,7 +283,7 @@ class Retries(Blocking):
             self.client([self.closed_port()]).claim([b"quote"], deadline_s=DEADLINE_S)
 
     def test_without_a_node_the_slate_has_no_promotion(self):
-        slate = self.client([self.closed_port()]).promote({"a": 1, "b": 2}, 1, score_deadline_s=0.05, **WHO)
+        slate = self.client([self.closed_port()]).build_slate({"a": 1, "b": 2}, 1, deadline_s=0.05, **WHO)
         self.assertEqual((slate.tracks, slate.placements), (["b"], {}))
         self.assertIsInstance(slate.error, andante.UnavailableError)
 
@@ -351,9 +335,9 @@ class Retries(Blocking):
         client, requests = self.client_with_tokens(["old", "old", "", "two words", "new\n"], only_new)
         for _ in range(3):
             with self.assertRaises(andante.AccessDeniedError):
-                client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S)
-        self.assertEqual(client.score(score_pb2.ScoreRequest(slots=2), DEADLINE_S), LIFTED)
-        self.assertEqual([request.slots for request in requests], [2] * 5)
+                client.score(score_pb2.ScoreRequest(), DEADLINE_S)
+        self.assertEqual(client.score(score_pb2.ScoreRequest(), DEADLINE_S), LIFTED)
+        self.assertEqual(requests, [score_pb2.ScoreRequest()] * 5)
 
     def test_a_stream_goes_on_with_the_successor_of_its_token(self):
         revoked = grpc.StatusCode.UNAUTHENTICATED

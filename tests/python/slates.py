@@ -20,7 +20,95 @@ OPTIONS |= {"score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S}
 REFUSED = ClaimResult(status="CLAIM_STATUS_NO_BUDGET")
 # The Rust and Java tests read the same file. A listener is held out by every share above their point.
 POINTS = Path(__file__).resolve().parents[2] / "src/client/tests/hold_outs.tsv"
-RANKINGS = POINTS.with_name("rankings.tsv")
+FIVE = "a:1 b:0.9 c:0.8 d:0.7 e:0.6"
+# Each case has the slate's length, the candidates and the offers, of which `!` marks a protecting one and `~` an
+# opt-in. Then come the claimed, refused and held-out tracks, the slate, the displaced tracks and the listener cost.
+CASES = [
+    # No offers.
+    (2, FIVE, "", "", "", "", "ab", "", "0.0000"),
+    # An offer moves a track in.
+    (2, FIVE, "c:0.5", "c", "", "", "ac", "b", "0.0526"),
+    # A track in the slate is not claimed and does not move up.
+    (2, FIVE, "b:1", "", "", "", "ab", "", "0.0000"),
+    # A boost that is too small.
+    (2, FIVE, "e:0.4", "", "", "", "ab", "", "0.0000"),
+    # More offers than places.
+    (1, FIVE, "c:0.5 d:1", "d", "", "", "d", "a", "0.3000"),
+    # A refused claim.
+    (2, FIVE, "c:0.5 d:1", "dc", "d", "", "ac", "b", "0.0526"),
+    # All claims are refused.
+    (2, FIVE, "c:0.5 d:1", "dc", "cd", "", "ab", "", "0.0000"),
+    # Hold-outs lift nothing.
+    (2, FIVE, "c:0.5 d:1", "dc", "", "dc", "ab", "", "0.0000"),
+    # A refused hold-out.
+    (2, FIVE, "c:0.5 d:1", "dc", "d", "c", "ab", "", "0.0000"),
+    # Ties keep the order of the candidates.
+    (2, "b:0.5 a:0.5 c:0.5", "", "", "", "", "ba", "", "0.0000"),
+    # A boosted tie loses to an earlier candidate.
+    (1, "a:1 b:0.5", "b:1", "", "", "", "a", "", "0.0000"),
+    # A boosted tie wins against a later candidate.
+    (1, "b:0.5 a:1", "b:1", "b", "", "", "b", "a", "0.5000"),
+    # An equal track is displaced at no cost.
+    (2, "a:0.5 b:0.5 c:0.5", "c:0.1", "c", "", "", "ac", "b", "0.0000"),
+    # Both zeros are equal.
+    (2, "a:-0.0 b:0 c:-0.0", "", "", "", "", "ab", "", "0.0000"),
+    # NaN comes last.
+    (4, "n:NaN i:-Infinity m:-0.1 o:NaN a:0.5", "", "", "", "", "amin", "", "0.0000"),
+    # NaN is not promoted.
+    (1, "n:NaN a:0.5", "n:1", "", "", "", "a", "", "0.0000"),
+    # An infinite relevance is left out of the sum.
+    (2, "i:Infinity a:1000000 b:600000", "b:1", "b", "", "", "ib", "a", "0.4000"),
+    # A slate longer than the list.
+    (9, FIVE, "e:1 c!0", "", "", "", "abcde", "", "0.0000"),
+    # An empty slate.
+    (0, FIVE, "e:1 a!0", "", "", "", "", "", "0.0000"),
+    # A protected track stays.
+    (3, FIVE, "c!0.126 d:1", "d", "", "", "adc", "b", "0.0741"),
+    # A protected track stays without a score.
+    (3, FIVE, "c!0 d:1", "d", "", "", "adc", "b", "0.0741"),
+    # A protected track does not move up.
+    (3, FIVE, "c!1 d:1", "d", "", "", "adc", "b", "0.0741"),
+    # Protected tracks keep their order.
+    (3, FIVE, "b!0.112 c!0.26 d:1", "d", "", "", "dbc", "a", "0.1111"),
+    # Two offers pass a protected track.
+    (3, FIVE, "c!0.26 d:1 e:1", "de", "", "", "dec", "ab", "0.2222"),
+    # Protection holds after a refusal.
+    (3, FIVE, "c!0.26 d:1 e:1", "de", "d", "", "aec", "b", "0.1111"),
+    # Protection changes nothing after all refusals.
+    (3, FIVE, "c!0.26 d:1 e:1", "de", "de", "", "abc", "", "0.0000"),
+    # Protection changes nothing for hold-outs.
+    (3, FIVE, "c!0.26 d:1 e:1", "de", "", "de", "abc", "", "0.0000"),
+    # An offer must beat the track that it displaces.
+    (3, FIVE, "c!0 d:0.2", "", "", "", "abc", "", "0.0000"),
+    # Protection leaves room for the best offer.
+    (3, FIVE, "a!0 c!0.2 d:0.5 e:1", "e", "", "", "aec", "b", "0.1111"),
+    # All tracks are protected.
+    (2, FIVE, "a!0 b!0 d:1", "", "", "", "ab", "", "0.0000"),
+    # Protection does not move a track in.
+    (2, FIVE, "c!1 d:1", "d", "", "", "ad", "b", "0.1053"),
+    # A protected tie stays.
+    (2, "a:0.5 b:0.5 c:0.4", "b!0.001 c:1", "c", "", "", "cb", "a", "0.1000"),
+    # An opt-in moves a track in.
+    (2, FIVE, "~c:0.5", "c", "", "", "ac", "b", "0.0526"),
+    # An opt-in spares an opted-in track.
+    (3, FIVE, "~c!0.126 ~d:1", "d", "", "", "adc", "b", "0.0741"),
+    # An opt-in spares all opted-in tracks.
+    (2, FIVE, "~a!0 ~b!0 ~d:1", "", "", "", "ab", "", "0.0000"),
+    # A paid offer displaces an opted-in track.
+    (3, FIVE, "~c!0.126 d:1", "d", "", "", "abd", "c", "0.0370"),
+    # A paid offer and an opt-in both enter.
+    (3, FIVE, "~b!0.112 d:0.5 ~e:1", "ed", "", "", "ebd", "ac", "0.1852"),
+    # A paid offer goes before a higher opt-in.
+    (1, FIVE, "c:0.5 ~d:1", "c", "", "", "c", "a", "0.2000"),
+    # An opt-in does not push a weak paid offer out.
+    (2, FIVE, "c:0.2 ~d:1", "dc", "", "", "dc", "ab", "0.2105"),
+    # An opt-in stays after a refused paid claim.
+    (3, FIVE, "~b!0.112 d:0.5 ~e:1", "ed", "d", "", "abe", "c", "0.0741"),
+    # A paid offer stays after a refused opt-in.
+    (3, FIVE, "~b!0.112 d:0.5 ~e:1", "ed", "e", "", "abd", "c", "0.0370"),
+    # Opt-ins of hold-outs lift nothing.
+    (3, FIVE, "~b!0.112 d:0.5 ~e:1", "ed", "", "ed", "abc", "", "0.0000"),
+]
 
 
 def offers(**scores):
@@ -38,6 +126,10 @@ def placed(track, hold_out=False):
 
 def tracks(chosen):
     return [offer.track_id for offer in chosen]
+
+
+def best(length):
+    return lambda ranked: list(ranked)[:length]
 
 
 def one_of_each_artist(artists, length):
@@ -67,26 +159,22 @@ class Rankings(unittest.TestCase):
 
     def test_only_offers_that_move_a_track_into_the_slate_are_claimed(self):
         # `b` is in the slate anyway, `c` moves in, and the lift of `e` is too small.
-        ranking = Ranking(RELEVANCES, offers(b=1, c=0.5, e=1), 2)
+        ranking = Ranking(RELEVANCES, offers(b=1, c=0.5, e=1), best(2))
         self.assertEqual(tracks(ranking.to_claim()), ["c"])
         self.assertEqual(ranking.slate().tracks, ["a", "b"], "nothing has been claimed yet")
         ranking.record(ranking.to_claim(), [placed("c")])
         self.assertEqual((ranking.slate().tracks, list(ranking.slate().placements)), (["a", "c"], ["c"]))
         self.assertEqual(ranking.to_claim(), [])
 
-    def test_on_request_a_better_position_is_claimed_too(self):
-        ranking = Ranking(RELEVANCES, offers(b=1, c=0.5, e=1), 2, only_moved=False)
-        self.assertEqual(tracks(ranking.to_claim()), ["b", "c"])
-
     def test_a_refused_claim_loses_its_lift_and_makes_room_for_the_next_offer(self):
-        ranking = Ranking(RELEVANCES, offers(c=1, d=0.5), 1)
+        ranking = Ranking(RELEVANCES, offers(c=1, d=0.5), best(1))
         ranking.record(ranking.to_claim(), [REFUSED])
         self.assertEqual(ranking.slate(), andante.Slate(["a"], refused={"c": REFUSED}))
         ranking.record(ranking.to_claim(), [placed("d")])
         self.assertEqual(ranking.slate().tracks, ["d"])
 
     def test_a_hold_out_takes_its_place_among_the_claims_but_lifts_nothing(self):
-        ranking = Ranking(RELEVANCES, offers(c=1, d=0.5), 1)
+        ranking = Ranking(RELEVANCES, offers(c=1, d=0.5), best(1))
         result = placed("c", hold_out=True)
         ranking.record(ranking.to_claim(), [result])
         self.assertEqual(ranking.slate(), andante.Slate(["a"], held_out={"c": result.placement}))
@@ -110,31 +198,23 @@ class Rankings(unittest.TestCase):
             claimed += len(paid)
         self.assertGreater(claimed, 100)
 
-    def test_a_ranking_is_the_same_in_every_language(self):
-        lines = RANKINGS.read_text(encoding="utf-8").splitlines()[1:]
-        self.assertEqual(len(lines), 55)
-        for line in lines:
-            case, length, depth, candidates, made, *lists, cost = line.split("\t")
-            claimed, refused, held_out, expected, displaced = (re.findall(r"\w+", cell) for cell in lists)
-            # A mapping has no repeats, so they are merged as in the other clients.
-            relevances = {}
-            for track, text in re.findall(r"(\w+):(\S+)", candidates):
-                if math.isnan(relevances.get(track, math.nan)) or float(text) > relevances[track]:
-                    relevances[track] = float(text)
+    def test_offers_protections_and_opt_ins_give_the_expected_slate(self):
+        for length, candidates, made, *lists, cost in CASES:
+            claimed, refused, held_out, expected, displaced = map(list, lists)
+            relevances = {track: float(text) for track, text in re.findall(r"(\w+):(\S+)", candidates)}
             given = [
                 Offer(track_id=track, score=float(score), protects=mark == "!", opt_in=kind == "~")
                 for kind, track, mark, score in re.findall(r"(~?)(\w+)([:!])(\S+)", made)
             ]
-            for choose in [int(length), one_of_each_artist({track: track for track in relevances}, int(length))]:
-                with self.subTest(case=case, choose=choose):
-                    ranking = Ranking(relevances, given, choose, organic_depth=int(depth))
-                    wanted = ranking.to_claim()
-                    self.assertEqual(tracks(wanted), claimed)
-                    ranking.record(wanted, [REFUSED if t in refused else placed(t, t in held_out) for t in claimed])
-                    slate = ranking.slate()
-                    self.assertEqual((slate.tracks, slate.displaced, slate.offers), (expected, displaced, given))
-                    self.assertEqual((list(slate.held_out), f"{slate.listener_cost:.4f}"), (held_out, cost))
-                    self.assertEqual(set(slate.placements), set(claimed) - {*refused, *held_out})
+            with self.subTest(length=length, candidates=candidates, offers=made, refused=refused, held_out=held_out):
+                ranking = Ranking(relevances, given, best(length))
+                wanted = ranking.to_claim()
+                self.assertEqual(tracks(wanted), claimed)
+                ranking.record(wanted, [REFUSED if t in refused else placed(t, t in held_out) for t in claimed])
+                slate = ranking.slate()
+                self.assertEqual((slate.tracks, slate.displaced, slate.offers), (expected, displaced, given))
+                self.assertEqual((list(slate.held_out), f"{slate.listener_cost:.4f}"), (held_out, cost))
+                self.assertEqual(set(slate.placements), set(claimed) - {*refused, *held_out})
 
     def test_an_offer_is_not_claimed_if_it_would_replace_a_protected_track_of_its_artist(self):
         choose = one_of_each_artist({"a": 1, "b": 2, "c": 2, "d": 3, "e": 4}, 2)
@@ -220,8 +300,8 @@ class Rankings(unittest.TestCase):
     def test_wrong_arguments_are_named(self):
         for call, problem in [
             (lambda: apply_offers(RELEVANCES, offers(x=1)), "the track 'x'"),
-            (lambda: Ranking(RELEVANCES, [], -1), "choose must be"),
-            (lambda: Ranking(RELEVANCES, [], 1).record(offers(a=1), []), "1 offers but 0 results"),
+            (lambda: Ranking(RELEVANCES, [], 2), "choose must be a function.* call build_slate"),
+            (lambda: Ranking(RELEVANCES, [], best(1)).record(offers(a=1), []), "1 offers but 0 results"),
             (lambda: andante.last_report(b"token", -1), "stream_ms must be at least 0"),
             (lambda: andante.not_used(Offer()), "a placement or its token"),
             (lambda: is_held_out("anna", 10), "at least 0 and below 1, .* but is 10"),
@@ -235,7 +315,7 @@ class Promote(Blocking):
     def test_the_moved_tracks_are_claimed_and_the_refused_ones_lose_their_lift(self):
         claims = ClaimResponse(results=[REFUSED, placed("d")])
         client, requests = self.serve(ScoreResponse(offers=offers(a=1, c=1, d=1, e=1)), claims)
-        slate = client.promote(RELEVANCES, 2, **OPTIONS)
+        slate = client.promote(RELEVANCES, best(2), **OPTIONS)
         self.assertEqual(requests[1].quotes, [b"c", b"d"])
         self.assertFalse(requests[1].measures_lift)
         self.assertEqual(slate, andante.Slate(["a", "d"], {"d": placed("d").placement}, refused={"c": REFUSED}))
@@ -251,15 +331,22 @@ class Promote(Blocking):
         self.assertAlmostEqual(usage.used_cost, 0.2 / 1.9)
         self.assertFalse(requests[0].HasField("earlier_usage") or requests[3].HasField("earlier_usage"))
 
+    def test_one_huge_relevance_does_not_hide_the_cost_that_a_rule_reports(self):
+        reply = ScoreResponse(offers=offers(c=1), listener_cost=0.05)
+        client, requests = self.serve(reply, ClaimResponse(results=[placed("c")]), ScoreResponse())
+        for _ in range(2):
+            client.promote(RELEVANCES | {"huge": 1e6}, best(3), **OPTIONS)
+        self.assertEqual(requests[2].earlier_usage.used_cost, 0.05)
+
     def test_no_call_is_made_without_need(self):
         client, requests = self.serve(ScoreResponse(offers=offers(a=1)))
-        self.assertEqual(client.promote({}, 2, **OPTIONS).tracks, [])
-        self.assertEqual(client.promote(RELEVANCES, 2, **OPTIONS).tracks, ["a", "b"])
+        self.assertEqual(client.promote({}, best(2), **OPTIONS).tracks, [])
+        self.assertEqual(client.promote(RELEVANCES, best(2), **OPTIONS).tracks, ["a", "b"])
         self.assertEqual(len(requests), 1)
 
     def test_after_a_lost_claim_the_slate_has_no_promotion(self):
         client, requests = self.serve(ScoreResponse(offers=offers(c=1)), LOST)
-        slate = client.promote(RELEVANCES, 2, **OPTIONS)
+        slate = client.promote(RELEVANCES, best(2), **OPTIONS)
         self.assertEqual((slate.tracks, slate.placements, len(requests)), (["a", "b"], {}, 2))
         self.assertIsInstance(slate.error, andante.UnknownFateError)
 
@@ -281,12 +368,12 @@ class Promote(Blocking):
         for salt, held_out, expected in [("spring", False, ["a", "c"]), ("", True, ["a", "b"])]:
             result = placed("c", held_out)
             client, requests = self.serve(ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[result]))
-            slate = client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out_salt=salt, **OPTIONS)
+            slate = client.promote(RELEVANCES, best(2), hold_out_share=0.6, hold_out_salt=salt, **OPTIONS)
             claim = ClaimRequest(quotes=[b"c"], slate_size=2, hold_out=held_out, measures_lift=True, hold_out_share=0.6)
             self.assertEqual((requests[1], slate.tracks), (claim, expected))
             self.assertEqual(slate.held_out if held_out else slate.placements, {"c": result.placement})
         with self.assertRaisesRegex(ValueError, "either hold_out_share or hold_out"):
-            client.promote(RELEVANCES, 2, hold_out_share=0.6, hold_out=True, **OPTIONS)
+            client.promote(RELEVANCES, best(2), hold_out_share=0.6, hold_out=True, **OPTIONS)
 
 
 class AsyncPromote(Asyncio, Promote):

@@ -6,9 +6,8 @@ from contextlib import suppress
 
 import grpc
 
-from andante import Client, History, OutcomeBatcher, TransientError, last_report, not_used
+from andante import Client, History, OutcomeBatcher, last_report, not_used
 from andante.v1.outcome_pb2 import ReportRequest, ReportResponse
-from andante.v1.score_pb2 import ScoreRequest
 
 RELEVANCES = {"other-7": 1.4, "other-8": 1.0, "nl-01": 0.9}
 MISTAKE = sys.argv[1]
@@ -16,19 +15,12 @@ ADDRESSES = os.environ["ANDANTE_ADDR"].split(",")
 
 
 def place(client, listener):
-    if MISTAKE != "no_slate_length":
-        market = "se" if MISTAKE == "refused_requests" and listener.endswith("1") else "SE"
-        history = History() if MISTAKE == "history_never_grows" else None
-        slate = client.build_slate(
-            RELEVANCES, 2, listener_id=listener, surface="radio", market=market, history=history, deadline_s=30
-        )
-        return slate.placements.values()
-    request = ScoreRequest(listener_id=listener, surface="radio", market="SE", slots=1)
-    request.track_ids.extend(RELEVANCES)
-    request.relevances.extend(RELEVANCES.values())
-    with suppress(TransientError):
-        return client.score(request, 30).placements
-    return []
+    market = "se" if MISTAKE == "refused_requests" and listener.endswith("1") else "SE"
+    history = History() if MISTAKE == "history_never_grows" else None
+    slate = client.build_slate(
+        RELEVANCES, 2, listener_id=listener, surface="radio", market=market, history=history, deadline_s=30
+    )
+    return slate.placements.values()
 
 
 def report_once(event):

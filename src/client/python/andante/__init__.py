@@ -22,7 +22,7 @@ from andante.errors import (
 )
 from andante.forecast import Forecast, OptInForecast, Plays
 from andante.headers import header
-from andante.history import History, ListenerHistory
+from andante.history import History
 from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, placement_id, saved, status_name
 from andante.owner import Owner, Terms
@@ -45,7 +45,6 @@ __all__ = [
     "History",
     "InvalidRequestError",
     "Ledger",
-    "ListenerHistory",
     "NotFoundError",
     "OptInForecast",
     "OutcomeBatcher",

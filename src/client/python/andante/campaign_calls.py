@@ -8,7 +8,6 @@ from contextlib import aclosing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, cast
 
-import grpc
 from google.protobuf.field_mask_pb2 import FieldMask
 
 from andante.campaign import (
@@ -21,7 +20,7 @@ from andante.campaign import (
     state_to_message,
     to_spec,
 )
-from andante.errors import AccessDeniedError, NotFoundError, TransientError, UnsupportedError
+from andante.errors import AccessDeniedError, NotFoundError, TransientError
 from andante.nodes import Nodes
 from andante.retry import FIRST_PAUSE_S, Effect, repeat
 from andante.units import duration_to_ms
@@ -83,16 +82,10 @@ class CampaignCalls:
         Write `label` as `key` or `key=value`.
         """
         request = messages.ListCampaignsRequest(owner=owner, label=label, needs_attention=needs_attention)
-        request.with_totals = needs_attention
         if state is not None:
             request.state = state_to_message(state)
         while True:
             page = await self._call("ListCampaigns", request, Effect.NONE, deadline_s)
-            # An older node ignores the fields that it does not know.
-            if request.with_totals and not page.HasField("totals"):
-                message = "the node is too old to know which campaigns need attention. Upgrade all nodes"
-                raise UnsupportedError(grpc.StatusCode.UNIMPLEMENTED, message)
-            request.with_totals = False
             for campaign in page.campaigns:
                 yield from_message(campaign)
             if not page.next_page_token:
@@ -247,10 +240,6 @@ class CampaignCalls:
         async with aclosing(await self._call("GetReport", request, Effect.NONE, deadline_s)) as parts:
             async for part in parts:
                 report.MergeFrom(part)
-        # An older node ignores the fields that it does not know.
-        if report.summary.label != label or (audience and not report.summary.HasField("audience")):
-            message = "the node is too old for reports by label and audience figures. Upgrade all nodes"
-            raise UnsupportedError(grpc.StatusCode.UNIMPLEMENTED, message)
         return report
 
     async def lift(

@@ -1,23 +1,16 @@
-"""Selects the candidates that a node gets, and those that can be in a slate. Nothing here calls a node."""
+"""Selects the candidates that a node gets. Nothing here calls a node."""
 
 from __future__ import annotations
 
-import heapq
 import math
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from operator import countOf
-from typing import Any
+from typing import Any, NamedTuple
 
 # The limits of a score request.
 CANDIDATES_MAX = 500
 TRACK_ID_BYTES_MAX = 64
 RELEVANCE_MAX = 1_000_000.0
-# A track that is more than this many times as relevant as the next one is taken for pinned.
-PIN_RATIO = 20
-# Pins may be more than half of a slate only if they have at least this relevance.
-PIN_MAJORITY_RELEVANCE_MIN = 1_000.0
-# A boost multiplies a relevance by at most 11, so a track up to this relevance cannot displace a pin's placeholder.
-UNPINNED_RELEVANCE_MAX = 50_000.0
 
 
 def is_track_id(value: object) -> bool:
@@ -36,6 +29,18 @@ def are_track_ids(values: Collection[Any]) -> bool:
 def placeholder(position: int) -> str:
     """Returns the id that a node gets in place of a faulty candidate's."""
     return f"(faulty candidate {position})"
+
+
+class Sendable(NamedTuple):
+    """Candidates that a node accepts.
+
+    Attributes:
+        relevances: The relevances by track id or placeholder.
+        replaced: The invalid id that each placeholder stands for.
+    """
+
+    relevances: dict[str, float]
+    replaced: dict[str, str]
 
 
 class Candidates:
@@ -57,65 +62,31 @@ class Candidates:
         if not _are_floats(self.values):
             self.values = _numbers(self.values)
             self.relevances = dict(zip(self.tracks, self.values, strict=True))
-        self._best: list[str] = []
 
     def best(self, count: int) -> list[str]:
         """Returns this number of the most relevant tracks, in the order of `best_first`."""
-        relevances = self.relevances
-        if len(self._best) < min(count, len(relevances)):
-            if len(relevances) > CANDIDATES_MAX or math.isnan(sum(self.values)):
-                self._best = list(best_first(relevances))
-            else:
-                lowest = heapq.nlargest(count, self.values)[-1]
-                tracks = [track for track, relevance in relevances.items() if relevance >= lowest]
-                self._best = sorted(tracks, key=relevances.__getitem__, reverse=True)
-        return self._best[:count]
+        return list(best_first(self.relevances))[:count]
 
-    def pins(self, length: int) -> list[str] | None:
-        """Returns the tracks with a relevance above the valid range, most relevant first.
-
-        A 0.7.0 node ranks such a track last, so `sendable` gives it a placeholder with the highest valid relevance. The
-        result is None if a node might not return these placeholders as the first tracks of a slate of this length.
-        """
-        # No value is above the Euclidean norm, which takes a third of the time of `max`.
-        if math.hypot(*self.values) <= RELEVANCE_MAX or max(self.values) <= RELEVANCE_MAX:
-            return []
-        relevances = self.relevances
-        high = best_first({track: value for track, value in relevances.items() if value > UNPINNED_RELEVANCE_MAX})
-        pins = [track for track, value in high.items() if value > RELEVANCE_MAX]
-        if pins and (len(pins) > length or len(pins) < len(high)):
-            return None
-        return pins
-
-    def sendable(self) -> dict[str, float]:
-        """Returns the 500 most relevant candidates, with a placeholder for each that a node would refuse or misplace.
+    def sendable(self) -> Sendable:
+        """Returns the 500 most relevant candidates, with a placeholder for each id that a node would refuse.
 
         The placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
         """
-        relevances, tracks = self.relevances, self.tracks
+        relevances = self.relevances
+        tracks = self.tracks
         if len(tracks) > CANDIDATES_MAX:
             tracks = self.best(CANDIDATES_MAX)
             relevances = {track: relevances[track] for track in tracks}
-        if all(relevances[track] <= RELEVANCE_MAX for track in self.best(1)) and _are_ascii_track_ids(tracks):
-            return relevances
-        sent = {}
+        if are_track_ids(tracks):
+            return Sendable(relevances, {})
+        sent = Sendable({}, {})
         for position, (track, relevance) in enumerate(relevances.items()):
-            is_faulty = relevance > RELEVANCE_MAX or not is_track_id(track)
-            sent[placeholder(position) if is_faulty else track] = min(relevance, RELEVANCE_MAX)
+            if is_track_id(track):
+                sent.relevances[track] = relevance
+            else:
+                sent.relevances[placeholder(position)] = relevance
+                sent.replaced[placeholder(position)] = track
         return sent
-
-    def shortlist(self, count: int, lifted: Collection[str]) -> dict[str, float]:
-        """Returns the lifted tracks and at least this number of the most relevant others.
-
-        A `Ranking` builds the same slate from these as from all candidates, if neither its length nor its organic depth
-        is above `count`. The tracks keep the order of the candidates, because that order breaks ties.
-        """
-        members = set(self.best(count))
-        if not members.isdisjoint(lifted):
-            # A lift lowers a negative relevance, and so may make room for another track.
-            members.update(self.best(count + len(lifted)))
-        members.update(lifted)
-        return {track: self.relevances[track] for track in filter(members.__contains__, self.relevances)}
 
 
 def best_first(values: Mapping[str, float]) -> dict[str, float]:
@@ -128,20 +99,6 @@ def best_first(values: Mapping[str, float]) -> dict[str, float]:
 def clamped(relevance: float) -> float:
     """Returns the nearest valid relevance. NaN counts as 0."""
     return min(relevance, RELEVANCE_MAX) if relevance > 0 else 0.0
-
-
-def sum_without_pins(relevances: Iterable[float]) -> float:
-    """Returns the summed relevance of a slate, as a node computes it for the listener cost.
-
-    It leaves out relevances above the valid range, and then the tracks that dwarf all less relevant ones, if they are
-    in the better half or have a relevance of at least 1,000. Either would hide what promotion costs the other tracks.
-    """
-    ranked = sorted((clamped(relevance) for relevance in relevances if not relevance > RELEVANCE_MAX), reverse=True)
-    for pins in range(len(ranked) - 1, 0, -1):
-        may_be_pins = pins <= len(ranked) // 2 or ranked[pins - 1] >= PIN_MAJORITY_RELEVANCE_MIN
-        if may_be_pins and ranked[pins] > 0 and ranked[pins - 1] > PIN_RATIO * ranked[pins]:
-            return math.fsum(ranked[pins:])
-    return math.fsum(ranked)
 
 
 def _are_ascii_track_ids(values: Collection[str]) -> bool:

@@ -173,12 +173,6 @@ REFUSALS: dict[grpc.StatusCode | str, type[RefusedError]] = {
 }
 
 
-def too_old(feature: str) -> UnsupportedError:
-    """Returns the error for a node that has ignored a field which it does not know."""
-    text = f"the node runs an older version of Andante, which does not support {feature}. Upgrade every node"
-    return UnsupportedError(grpc.StatusCode.FAILED_PRECONDITION, text)
-
-
 def classify(failure: Any) -> AndanteError:
     """Converts the error of one attempt, from gRPC's blocking or asyncio API, to the exception that fits it."""
     code, details = failure.code(), failure.details() or ""

@@ -9,7 +9,7 @@ from copy import copy
 from typing import Any, cast
 
 from andante.campaign_calls import DEADLINE_S
-from andante.errors import AccessDeniedError, TransientError, too_old
+from andante.errors import AccessDeniedError, TransientError
 from andante.nodes import Nodes
 from andante.retry import Deadline, Effect, final, repeat
 from andante.v1 import feed_pb2 as messages
@@ -40,8 +40,6 @@ class FeedCalls:
             name=name, all_outcomes=all_outcomes, omits_listeners=omits_listeners
         )
         reply = await self._call_feed("CreateFeedReader", request, Effect.IDEMPOTENT, deadline_s)
-        if omits_listeners and not reply.reader.omits_listeners:
-            raise too_old("readers that omit listeners")
         return cast("FeedReader", reply.reader)
 
     async def delete_feed_reader(self, name: str, *, deadline_s: float = DEADLINE_S) -> None:

@@ -6,7 +6,6 @@ import hashlib
 import json
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
-from dataclasses import asdict, dataclass, field
 from datetime import datetime
 from operator import countOf
 from typing import Any
@@ -17,8 +16,8 @@ from andante.ranking import Slate
 from andante.units import time_to_ms
 from andante.v1.score_pb2 import Placement, PromotionHistory
 
-# A request takes no more skips. A `ListenerHistory` keeps no more promotions either.
-ENTRIES_MAX = 500
+# A request takes no more skips.
+SKIPS_MAX = 500
 # This many promotions make a request about 150 kB larger at most.
 PROMOTIONS_MAX = 2_000
 CAMPAIGN_BYTES_MAX = 63
@@ -40,6 +39,8 @@ class History:
         self._campaigns: list[str] = []
         self._times_ms: list[int] = []
         self._token_hashes: list[int] = []
+        # The times of the promotions that were stored without a campaign, oldest first. No frequency cap counts them.
+        self._promoted_ms: list[int] = []
         # Earlier promotions count only for the frequency caps of their campaigns.
         self._recent_from_ms = 0
         self._skipped_ms: dict[str, int] = {}
@@ -53,7 +54,9 @@ class History:
     @property
     def promoted_recently(self) -> int:
         """The number of promoted tracks and hold-outs that count toward the cluster's `listener_cap`."""
-        return len(self._times_ms) - bisect_left(self._times_ms, self._recent_from_ms)
+        with_campaign = len(self._times_ms) - bisect_left(self._times_ms, self._recent_from_ms)
+        without_campaign = len(self._promoted_ms) - bisect_left(self._promoted_ms, self._recent_from_ms)
+        return with_campaign + without_campaign
 
     @property
     def skipped_track_ids(self) -> list[str]:
@@ -83,6 +86,7 @@ class History:
         self._token_hashes[place:place] = map(_token_hash, placements)
         expired = bisect_left(self._times_ms, now_ms - WINDOW_MS)
         self._remove(0, max(expired, len(self._times_ms) - PROMOTIONS_MAX))
+        del self._promoted_ms[: bisect_left(self._promoted_ms, now_ms - WINDOW_MS)]
 
     def record_not_used(self, placement: Placement | bytes) -> None:
         """Removes a placement, or that of a token, when you report it with `not_used`. A repeat changes nothing.
@@ -100,7 +104,11 @@ class History:
         """Notes that the listener skipped a track, whether or not it was promoted. An invalid id is ignored."""
         now_ms = time_to_ms("now", now)
         _check_times("now", [now_ms])
-        _note_skip(self._skipped_ms, track_id, now_ms)
+        skipped_ms = self._skipped_ms
+        if is_track_id(track_id):
+            skipped_ms[track_id] = max(now_ms, skipped_ms.get(track_id, 0))
+        while len(skipped_ms) > SKIPS_MAX:
+            del skipped_ms[min(skipped_ms, key=lambda track: (skipped_ms[track], track))]
 
     def forget(self, promotions_before: datetime, skips_before: datetime) -> None:
         """Forgets earlier skips, and leaves earlier promotions out of `promoted_recently`.
@@ -120,17 +128,22 @@ class History:
             "recent_from_ms": self._recent_from_ms,
             "skipped_ms": self._skipped_ms,
         }
+        if self._promoted_ms:
+            stored["promoted_ms"] = self._promoted_ms
         return json.dumps(stored, separators=(",", ":"))
 
     @classmethod
     def from_json(cls, text: str | bytes) -> History:
-        """Reads the result of `to_json`.
+        """Reads the result of `to_json`, or a text that the class `ListenerHistory` of version 0.8.0 has stored.
+
+        The promotions of such a text have no campaigns, so they count only toward `promoted_recently`.
 
         Raises:
-            ValueError: The text is damaged, or is that of a `ListenerHistory`.
+            ValueError: The text is damaged.
         """
         history = cls()
-        match json.loads(text):
+        stored = json.loads(text)
+        match stored:
             case {
                 "campaigns": list(campaigns),
                 "times_ms": list(times_ms),
@@ -143,13 +156,18 @@ class History:
                 history._token_hashes = token_hashes
                 history._recent_from_ms = recent_from_ms
                 history._skipped_ms = skipped_ms
-            case {"promoted_ms": _}:
-                raise ValueError("this is a stored ListenerHistory, which has no campaigns. Start a new History")
+            case {"promoted_ms": _, "skipped_ms": dict(skipped_ms), **others} if not others:
+                history._skipped_ms = skipped_ms
             case _:
                 raise ValueError(
                     "a history must have the lists campaigns, times_ms and token_hashes, the integer recent_from_ms "
                     "and the object skipped_ms"
                 )
+        promoted_ms = stored.get("promoted_ms", [])
+        if not isinstance(promoted_ms, list):
+            raise ValueError("a history's promoted_ms must be a list")
+        _check_times("promoted_ms", promoted_ms)
+        history._promoted_ms = sorted(promoted_ms)
         history._check()
         return history
 
@@ -173,66 +191,6 @@ class History:
         del self._token_hashes[start:end]
 
 
-@dataclass
-class ListenerHistory:
-    """One listener's recent promoted tracks and skips. Store it with the listener, and pass it to `promote`.
-
-    It keeps the latest 500 of each. All times must have a time zone. It has no campaigns, so the cluster counts for the
-    frequency caps. New programs should use `History`.
-
-    Attributes:
-        promoted_ms: The time of each promoted track or hold-out, in UTC milliseconds.
-        skipped_ms: The time of the latest skip of each track, in UTC milliseconds.
-    """
-
-    promoted_ms: list[int] = field(default_factory=list)
-    skipped_ms: dict[str, int] = field(default_factory=dict)
-
-    @property
-    def promoted_recently(self) -> int:
-        """The number of promoted tracks and hold-outs that have not been forgotten."""
-        return len(self.promoted_ms)
-
-    @property
-    def skipped_track_ids(self) -> list[str]:
-        """The skipped tracks that have not been forgotten."""
-        return sorted(self.skipped_ms)
-
-    def record(self, slate: Slate, now: datetime) -> None:
-        """Counts the promoted tracks of a slate. Hold-outs count too, so that both groups reach the cap alike."""
-        added = [time_to_ms("now", now)] * (len(slate.placements) + len(slate.held_out))
-        self.promoted_ms = sorted(self.promoted_ms + added)[-ENTRIES_MAX:]
-
-    def record_skip(self, track_id: str, now: datetime) -> None:
-        """Notes that the listener skipped a track, whether or not it was promoted. An invalid id is ignored."""
-        _note_skip(self.skipped_ms, track_id, time_to_ms("now", now))
-
-    def forget(self, promotions_before: datetime, skips_before: datetime) -> None:
-        """Forgets the promotions and the skips that happened before these times."""
-        promotions_ms = time_to_ms("promotions_before", promotions_before)
-        skips_ms = time_to_ms("skips_before", skips_before)
-        self.promoted_ms = [time_ms for time_ms in self.promoted_ms if time_ms >= promotions_ms]
-        self.skipped_ms = {track: time_ms for track, time_ms in self.skipped_ms.items() if time_ms >= skips_ms}
-
-    def to_json(self) -> str:
-        """Returns a JSON object with the two attributes."""
-        return json.dumps(asdict(self), separators=(",", ":"))
-
-    @classmethod
-    def from_json(cls, text: str | bytes) -> ListenerHistory:
-        """Reads the result of `to_json`.
-
-        Raises:
-            ValueError: The text is not a stored history.
-        """
-        match json.loads(text):
-            case {"promoted_ms": list(promoted), "skipped_ms": dict(skipped)} if all(
-                isinstance(time_ms, int) for time_ms in [*promoted, *skipped.values()]
-            ):
-                return cls(promoted, skipped)
-        raise ValueError("a listener's history must have the list promoted_ms and the object skipped_ms, with integers")
-
-
 def request_parts(history: History) -> tuple[Iterable[str], dict[str, Any]]:
     """Returns the skipped tracks in any order, and the fields of a `PromotionHistory`. Neither is a copy.
 
@@ -240,13 +198,6 @@ def request_parts(history: History) -> tuple[Iterable[str], dict[str, Any]]:
     """
     fields = {"campaigns": history._campaigns, "times_ms": history._times_ms, "keeps_measured": True}
     return history._skipped_ms, fields
-
-
-def _note_skip(skipped_ms: dict[str, int], track_id: str, now_ms: int) -> None:
-    if is_track_id(track_id):
-        skipped_ms[track_id] = max(now_ms, skipped_ms.get(track_id, 0))
-    while len(skipped_ms) > ENTRIES_MAX:
-        del skipped_ms[min(skipped_ms, key=lambda track: (skipped_ms[track], track))]
 
 
 def _is_measured(token: bytes) -> bool:

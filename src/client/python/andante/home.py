@@ -59,7 +59,7 @@ class Home:
             self._latest.pop(node, None)
 
     def learn(self, node: Hashable, head: Iterable[tuple[str, str | bytes]] | None) -> str | None:
-        """Records and returns the cluster that a reply names. Broken connections and older nodes name none."""
+        """Records and returns the cluster that a reply names. A broken connection names none."""
         cluster = next((str(value) for key, value in head or () if key == CLUSTER), None)
         if cluster and cluster != self._latest.get(node):
             with self._lock:

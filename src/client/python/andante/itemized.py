@@ -94,5 +94,5 @@ REVERSE = Itemized(
 
 
 def end_waits(nodes: Nodes) -> None:
-    """Asks the nodes that hold patient reports of this client to apply them now. Older nodes hold none and refuse."""
+    """Asks the nodes that hold patient reports of this client to apply them now."""
     nodes.tell_holders(REPORT.method, ReportRequest(flush=True), FLUSH_TIMEOUT_S)

@@ -17,7 +17,16 @@ from andante.v1.score_pb2 import BuildSlateRequest, ScoreRequest
 # The pause between two rounds of probes. It bounds the load on a cluster that is recovering.
 PROBE_PAUSE_S = 0.25
 # A dry run takes the same path through a node as a real request, but does not count as traffic.
-PROBE = ScoreRequest(listener_id="probe", surface="probe", market="ZZ", track_ids=["a"], relevances=[1], dry_run=True)
+PROBE = ScoreRequest(
+    listener_id="probe",
+    surface="probe",
+    market="ZZ",
+    track_ids=["a"],
+    relevances=[1],
+    offers=True,
+    slate_length=1,
+    dry_run=True,
+)
 # A call with a shorter deadline or a larger request may fail on a healthy cluster.
 ORDINARY_DEADLINE_S = 0.25
 ORDINARY_BYTES_MAX = 128 << 10
@@ -109,11 +118,8 @@ class Outage:
         with ExitStack() as blocks:
             for name, value in headers:
                 blocks.enter_context(header(name, value))
-            is_answered = await _is_answered(build(_slate_probe(failed), deadline_s)) if build else None
-            if is_answered is None:
-                # Every node has this method, so UNIMPLEMENTED then comes from a proxy.
-                is_answered = await _is_answered(self._score(PROBE, deadline_s))
-        return bool(is_answered)
+            call = build(_slate_probe(failed), deadline_s) if build else self._score(PROBE, deadline_s)
+            return await _is_answered(call)
 
 
 def _slate_probe(failed: ScoreRequest | BuildSlateRequest) -> BuildSlateRequest:
@@ -128,12 +134,12 @@ def _slate_probe(failed: ScoreRequest | BuildSlateRequest) -> BuildSlateRequest:
     )
 
 
-async def _is_answered(call: Awaitable[object]) -> bool | None:
-    """A refusal is an answer too. The result is None if the server does not have the method."""
+async def _is_answered(call: Awaitable[object]) -> bool:
+    """A refusal is an answer too. Every node has both methods, so UNIMPLEMENTED comes from a proxy."""
     try:
         await call
     except TransientError:
         return False
     except RefusedError as refusal:
-        return None if refusal.code() is grpc.StatusCode.UNIMPLEMENTED else True
+        return refusal.code() is not grpc.StatusCode.UNIMPLEMENTED
     return True

@@ -50,7 +50,7 @@ class Owner:
         credit_limit: The most that it may have booked, including its payments. None means no limit.
         booked: What it has booked. This and `campaigns` are None unless you ask for the usage.
         free_credit: What it can still book. It is also None without a limit.
-        warnings: What you should know after a payment or a new limit, such as that campaigns are no longer covered.
+        warnings: What you should know after a payment, such as that campaigns are no longer covered.
     """
 
     name: str

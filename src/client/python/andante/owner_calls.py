@@ -52,14 +52,6 @@ class OwnerCalls:
         effect = Effect.NONE if dry_run else Effect.IDEMPOTENT
         return cast("messages.SetTermsResponse", await self._call_owners("SetTerms", request, effect, deadline_s))
 
-    async def set_credit_limit(
-        self, owner: str, limit: Money | None, *, deadline_s: float = REPORT_DEADLINE_S
-    ) -> Owner:
-        """Replaces an owner's credit limit together with its payments, or removes it with None."""
-        micros = None if limit is None else money_to_micros("limit", limit)
-        request = messages.SetCreditLimitRequest(owner=owner, credit_limit_micros=micros)
-        return await self._change_owner("SetCreditLimit", request, deadline_s)
-
     async def record_payment(
         self, owner: str, amount: Money, reference: str, *, corrects: bool = False, deadline_s: float = DEADLINE_S
     ) -> Owner:

@@ -1,4 +1,4 @@
-"""Applies offers to a ranking. Nothing here calls a node."""
+"""Applies offers to a slate that a ranker builds with a rule of its own. Nothing here calls a node."""
 
 from __future__ import annotations
 
@@ -6,15 +6,14 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import islice
 
-from andante.candidates import best_first, clamped, sum_without_pins
+from andante.candidates import RELEVANCE_MAX, best_first, clamped
 from andante.errors import AndanteError
-from andante.v1.score_pb2 import CLAIM_STATUS_PLACED, ClaimResult, Offer, Placement, ScoreRequest
+from andante.v1.score_pb2 import CLAIM_STATUS_PLACED, ClaimResult, Offer, Placement
 
-# The length of a slate, or a function that builds the slate. The function gets the value of every candidate, ordered
-# from best to worst, and returns the tracks to play. It runs several times and must give equal slates for equal input.
-Choose = int | Callable[[dict[str, float]], Iterable[str]]
+# A function that builds the slate. It gets the value of every candidate, ordered from best to worst, and returns the
+# tracks to play. It runs several times and must give equal slates for equal input.
+Choose = Callable[[dict[str, float]], Iterable[str]]
 
 
 def apply_offers(relevances: Mapping[str, float], offers: Iterable[Offer]) -> dict[str, float]:
@@ -29,20 +28,6 @@ def apply_offers(relevances: Mapping[str, float], offers: Iterable[Offer]) -> di
             raise ValueError(f"there is an offer for the track {track!r}, which has no relevance")
         values[track] = relevances[track] * (1 + offer.score)
     return best_first(values)
-
-
-def slate_with_slots(request: ScoreRequest, placements: Sequence[Placement]) -> list[str]:
-    """Finishes the slate of a request with slots. It has all placements, and then the most relevant other tracks."""
-    listed = [(candidate.track_id, candidate.relevance) for candidate in request.candidates]
-    relevances: dict[str, float] = {}
-    for track, relevance in [*listed, *zip(request.track_ids, request.relevances, strict=False)]:
-        relevances[track] = max(clamped(relevance), relevances.get(track, 0.0))
-    placed = {placement.track_id: placement.score for placement in placements}
-    ranked = best_first({track: relevance * (1 + placed.get(track, 0)) for track, relevance in relevances.items()})
-    members = set(islice(_moved_to_front(ranked, placed), max(request.slate_length, len(placed))))
-    return _in_place(
-        [track for track in ranked if track in members], list(islice(best_first(relevances), len(members)))
-    )
 
 
 @dataclass(frozen=True)
@@ -82,37 +67,25 @@ class Ranking:
     same artist. The offers of opt-ins get only what the paid ones leave.
 
     Example:
-        ranking = Ranking(relevances, reply.offers, choose=10)
+        ranking = Ranking(relevances, reply.offers, choose=one_track_per_artist)
         wanted = ranking.to_claim()
         ranking.record(wanted, client.claim(wanted))
         slate = ranking.slate()
     """
 
-    def __init__(
-        self,
-        relevances: Mapping[str, float],
-        offers: Iterable[Offer],
-        choose: Choose,
-        *,
-        only_moved: bool = True,
-        organic_depth: int = 0,
-    ) -> None:
-        """Prepares the ranking of one request.
+    def __init__(self, relevances: Mapping[str, float], offers: Iterable[Offer], choose: Choose) -> None:
+        """Prepares the ranking of one request. Offers for tracks that are in the slate without promotion are ignored.
 
         Args:
             relevances: The relevance of each candidate, by track id.
             offers: The offers for these candidates.
-            choose: The length of the slate, or a function that builds the slate from the ranked candidates.
-            only_moved: Ignores the offers for tracks that are in the slate without any promotion. A campaign then pays
-                only if its lift moved the track into the slate. If False, it also pays for a better position.
-            organic_depth: Ignores the paid offers for this number of the most relevant candidates.
+            choose: A function that builds the slate from the ranked candidates.
         """
-        if not callable(choose) and choose < 0:
-            raise ValueError(f"choose must be a function or a length of at least 0, but is {choose}")
-        if organic_depth < 0:
-            raise ValueError(f"organic_depth must be at least 0, but is {organic_depth}")
-        self._relevances, self._choose, self._given = dict(relevances), choose, list(offers)
-        self._only_moved = only_moved
+        if not callable(choose):
+            raise TypeError(f"choose must be a function, but is {choose!r}. For a plain length, call build_slate")
+        self._relevances = dict(relevances)
+        self._choose = choose
+        self._given = list(offers)
         self._offers = {offer.track_id: offer for offer in self._given if not offer.protects}
         self._placed: dict[str, Placement] = {}
         self._refused: dict[str, ClaimResult] = {}
@@ -121,11 +94,9 @@ class Ranking:
         if self._protected:
             self._protected.intersection_update(self._organic)
         self._open_to_paid = {offer.track_id for offer in self._given if offer.protects and offer.opt_in}
-        if self._offers:
-            for track in [*(self._organic if only_moved else []), *islice(self._by_relevance, organic_depth)]:
-                self._offers.pop(track, None)
-        if only_moved and callable(choose):
-            self._offers = {track: offer for track, offer in self._offers.items() if not self._is_swap(track)}
+        for track in list(self._offers):
+            if track in self._organic or self._is_swap(track):
+                del self._offers[track]
 
     def to_claim(self) -> list[Offer]:
         """Returns the offers that the slate uses and that have not been claimed yet, in the order of the slate.
@@ -197,12 +168,12 @@ class Ranking:
         if opt_ins:
             placed = {track: paid[track] for track in tracks if track in paid}
             tracks = self._lifted(tracks, placed, opt_ins, {*placed, *self._protected.intersection(tracks)})
-        return self._ordered(tracks) if self._only_moved and lifted else tracks
+        return self._ordered(tracks) if lifted else tracks
 
     def _ordered(self, tracks: list[str]) -> list[str]:
         """Moves the promoted tracks to the positions of the displaced ones, as far as the rule allows."""
         wanted = _in_place(tracks, self._organic)
-        if not callable(self._choose) or wanted == tracks:
+        if wanted == tracks:
             return wanted
         confirmed = self._chosen(_led_by(self._by_relevance, wanted))
         return confirmed if set(confirmed) == set(tracks) else tracks
@@ -228,10 +199,6 @@ class Ranking:
             plain = self._chosen(dict(ranked))
             if kept.issubset(plain):
                 return plain
-            if not callable(self._choose):
-                others = [track for track in ranked if track not in kept]
-                members = {*kept, *others[: self._choose - len(kept)]}
-                return [track for track in ranked if track in members]
             # The rule first chooses the tracks with the kept ones in front, and then orders what it has chosen.
             members = set(self._chosen(_moved_to_front(ranked, kept)))
             tracks = self._chosen(_others_moved_back(ranked, members))
@@ -243,11 +210,11 @@ class Ranking:
         return list(base)
 
     def _chosen(self, ranked: dict[str, float]) -> list[str]:
-        return list(self._choose(ranked) if callable(self._choose) else islice(ranked, self._choose))
+        return list(self._choose(ranked))
 
     def _listener_cost(self, tracks: list[str]) -> float:
         lost = self._sum(self._organic) - self._sum(tracks)
-        total = sum_without_pins(self._relevances.get(track, 0.0) for track in self._organic)
+        total = self._sum(track for track in self._organic if self._relevances.get(track, 0.0) <= RELEVANCE_MAX)
         if lost > total:
             return 1.0
         return lost / total if total else 0.0

@@ -10,7 +10,7 @@ import grpc
 
 from andante.candidates import CANDIDATES_MAX
 from andante.errors import InvalidRequestError
-from andante.history import History, ListenerHistory, request_parts
+from andante.history import History, request_parts
 from andante.v1.score_pb2 import BuildSlateRequest, ScoreRequest
 
 ARM_MAX = 65_535
@@ -82,15 +82,11 @@ class Past(NamedTuple):
     promotions: Any
 
 
-def listeners_past(history: History | ListenerHistory | None, promoted: int, skipped: Iterable[str]) -> Past:
+def listeners_past(history: History | None, promoted: int, skipped: Iterable[str]) -> Past:
     """Combines the arguments that describe a listener's past."""
     if history is None:
         return Past(promoted, set(listed("skipped_track_ids", skipped)), None)
-    if isinstance(history, History):
-        if promoted:
-            raise ValueError("give either history or promoted_recently")
-        remembered, promotions = request_parts(history)
-        return Past(history.promoted_recently, {*remembered, *listed("skipped_track_ids", skipped)}, promotions)
-    if promoted or skipped:
-        raise ValueError("give either history or promoted_recently and skipped_track_ids")
-    return Past(history.promoted_recently, set(history.skipped_track_ids), None)
+    if promoted:
+        raise ValueError("give either history or promoted_recently")
+    remembered, promotions = request_parts(history)
+    return Past(history.promoted_recently, {*remembered, *listed("skipped_track_ids", skipped)}, promotions)

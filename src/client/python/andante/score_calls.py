@@ -12,17 +12,17 @@ from functools import lru_cache
 import grpc
 
 from andante.candidates import CANDIDATES_MAX, Candidates, clamped
-from andante.errors import AndanteError, InvalidRequestError, RefusedError, TransientError, UnknownFateError, too_old
-from andante.history import History, ListenerHistory
+from andante.errors import AndanteError, RefusedError, TransientError
+from andante.history import History
 from andante.hold_out import is_held_out
 from andante.itemized import REPORT, REVERSE
 from andante.names import ADDRESSES_MAX
 from andante.nodes import Nodes
 from andante.outage import Outage
 from andante.outcomes import not_used, token_of
-from andante.ranking import Choose, Ranking, Slate, slate_with_slots
+from andante.ranking import Choose, Ranking, Slate
 from andante.requests import check_texts, listeners_past, packed_request
-from andante.retry import Deadline, Effect, final, repeat
+from andante.retry import Effect, repeat
 from andante.units import duration_to_ms
 from andante.usage import Usages
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReportRequest, ReversalResult, ReverseRequest
@@ -58,44 +58,32 @@ class ScoreCalls:
         model: str = "",
         arm: int = 0,
         organic_depth: int = 0,
-        history: History | ListenerHistory | None = None,
+        history: History | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         hold_out_share: float = 0.0,
         hold_out_salt: str = "",
         hold_out: bool = False,
         measures_lift: bool = False,
-        only_moved: bool = True,
         request_id: str = "",
         score_deadline_s: float = SCORE_DEADLINE_S,
         claim_deadline_s: float = CLAIM_DEADLINE_S,
     ) -> Slate:
-        """Requests offers, builds the slate and claims the offers that it uses.
+        """Requests offers, builds the slate with a rule of your own, and claims the offers that it uses.
 
         A failed or refused call raises nothing. The result is then the slate without promotion, and its `error` says
         why. While the cluster is down, calls return at once.
 
-        `choose` is the slate's length, or a function that builds the slate. That function gets a dict from track to
-        boosted relevance, ordered from best to worst, and returns the tracks to play. It runs several times for one
-        slate, so it must be deterministic. A track can be promoted only if it is less relevant than every track that
-        the function selects without promotion.
+        `choose` gets a dict from track to boosted relevance, ordered from best to worst, and returns the tracks to
+        play. It runs several times for one slate, so it must be deterministic. A track can be promoted only if it is
+        less relevant than every track that the function selects without promotion.
 
-        Of more than 500 candidates, only the most relevant 500 can be promoted. A candidate with an invalid id or
-        relevance is ranked but never promoted. At most the cluster's promoted share of the slate is promoted.
-
-        Pass the listener's `history`, or else `promoted_recently` and `skipped_track_ids`. With a `History`, any node
-        can apply the frequency caps, and `skipped_track_ids` adds to its skips. With `only_moved=False`, the request
-        does not name its slate, so the node protects no track.
-
-        With a `hold_out_share` above 0, `is_held_out` decides whether the listener is held out, and the claims of both
-        groups count for `lift`. A held-out listener gets the slate without promotion, and the offers that it would have
-        used are claimed as hold-outs. If you assign the groups yourself, pass `hold_out` and `measures_lift` instead.
-        Another `hold_out_salt` holds out other listeners.
-
-        The other arguments mean the same as in `offers`, `claim` and `Ranking`.
+        If you assign the hold-out groups yourself, pass `hold_out` and `measures_lift` instead of `hold_out_share`. The
+        other arguments mean the same as in `build_slate`.
 
         Raises:
             ValueError: An option is out of range or contradicts another one, or the client is closed.
+            TypeError: `choose` is not a function.
         """
         if hold_out_share and hold_out:
             raise ValueError("give either hold_out_share or hold_out, because the share decides who is held out")
@@ -103,9 +91,7 @@ class ScoreCalls:
         skipped = past.skipped
         candidates = Candidates(relevances)
         relevances = candidates.relevances
-        # With a plain length, few tracks can be in the slate. A custom rule may choose any, so it gets all of them.
-        length = choose if isinstance(choose, int) and choose > 0 else None
-        plain = Slate(candidates.best(length)) if length else Ranking(relevances, [], choose).slate()
+        plain = Ranking(relevances, [], choose).slate()
         try:
             check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
             if hold_out_share:
@@ -113,7 +99,7 @@ class ScoreCalls:
             if not relevances or not plain.tracks:
                 return plain
             self._outage.check()
-            sent = candidates.sendable()
+            sent = candidates.sendable().relevances
             request = packed_request(
                 ScoreRequest,
                 sent,
@@ -123,25 +109,22 @@ class ScoreCalls:
                 market=market,
                 model=model,
                 arm=arm,
-                slate_length=min(len(plain.tracks), len(sent)) if only_moved else 0,
-                cutoff=_cutoff(relevances, plain.tracks) if only_moved and callable(choose) else 0.0,
+                slate_length=min(len(plain.tracks), len(sent)),
+                cutoff=_cutoff(relevances, plain.tracks),
                 organic_depth=min(organic_depth, CANDIDATES_MAX),
                 promoted_recently=past.promoted_recently,
                 history=past.promotions,
                 skipped_track_ids=[track for track in sent if track in skipped] if skipped else [],
                 request_id=request_id,
             )
-            if callable(choose) and (usage := self._usages.take(surface, model)).offers:
+            if (usage := self._usages.take(surface, model)).offers:
                 request.earlier_usage.CopyFrom(usage)
             reply = await self._score_or_begin_outage(request, score_deadline_s)
-            # A node before feature level 5 also makes offers for skipped tracks.
-            offers = [o for o in reply.offers if o.track_id in relevances and (o.protects or o.track_id not in skipped)]
+            # A placeholder is no candidate of the ranker.
+            offers = [offer for offer in reply.offers if offer.track_id in relevances]
             if not offers:
                 return plain
-            if length:
-                lifted = [offer.track_id for offer in offers if not offer.protects]
-                relevances = candidates.shortlist(max(length, organic_depth), lifted)
-            ranking = Ranking(relevances, offers, choose, only_moved=only_moved, organic_depth=organic_depth)
+            ranking = Ranking(relevances, offers, choose)
             wanted = ranking.to_claim()
             results = await self.claim(
                 wanted,
@@ -160,7 +143,7 @@ class ScoreCalls:
         ranking.record(wanted, results)
         slate = ranking.slate()
         # The limit on listener cost is meant for the listeners who get promotion.
-        if callable(choose) and not hold_out:
+        if not hold_out:
             self._usages.add(surface, model, reply, slate)
         await self._release(slate.unused, score_deadline_s)
         return slate
@@ -203,10 +186,10 @@ class ScoreCalls:
         listener_id: str,
         surface: str,
         market: str,
-        slate_length: int = 0,
+        slate_length: int,
         cutoff: float = 0.0,
         organic_depth: int = 0,
-        history: History | ListenerHistory | None = None,
+        history: History | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         model: str = "",
@@ -226,7 +209,7 @@ class ScoreCalls:
                 that they move into the slate, and the slate's tracks of running campaigns get protecting offers.
             cutoff: If you have rules of your own, the lowest relevance in the slate that they build without promotion.
             organic_depth: This number of the most relevant candidates gets no paid offer.
-            history: The listener's promotions and skips, as in `promote`. Pass it to `claim` too.
+            history: The listener's promotions and skips, as in `build_slate`. Pass it to `claim` too.
             promoted_recently: The listener's recent promoted tracks and hold-outs, for the cluster's `listener_cap`.
             skipped_track_ids: Up to 500 tracks that the listener has skipped. They are not promoted.
             model: The name of the model that computed the relevances.
@@ -263,68 +246,12 @@ class ScoreCalls:
         )
         return await self.score(request, deadline_s)
 
-    async def slots(
-        self,
-        relevances: Mapping[str, float],
-        slots: int,
-        *,
-        listener_id: str,
-        surface: str,
-        market: str,
-        slate_length: int,
-        cutoff: float = 0.0,
-        organic_depth: int = 0,
-        history: History | ListenerHistory | None = None,
-        promoted_recently: int = 0,
-        skipped_track_ids: Iterable[str] = (),
-        model: str = "",
-        arm: int = 0,
-        explain: bool = False,
-        request_id: str = "",
-        deadline_s: float = SCORE_DEADLINE_S,
-    ) -> ScoreResponse:
-        """Lets the node promote up to `slots` tracks. Play the reply's `slate`, and report each of its `placements`.
-
-        The other arguments mean the same as in `offers`. After a lost reply, the slate has no promotion.
-        To update a `history`, record `Slate(list(reply.slate), {p.track_id: p for p in reply.placements})`.
-
-        Raises:
-            TransientError: No node replied within the deadline.
-            RefusedError: The request was refused.
-        """
-        for name, count in [("slots", slots), ("slate_length", slate_length)]:
-            if count < 1:
-                raise ValueError(f"{name} must be at least 1, but is {count}")
-        promotions = None
-        if history is not None:
-            promoted_recently, skipped, promotions = listeners_past(history, promoted_recently, skipped_track_ids)
-            skipped_track_ids = [track for track in relevances if track in skipped]
-        request = packed_request(
-            ScoreRequest,
-            relevances,
-            history=promotions,
-            slots=slots,
-            listener_id=listener_id,
-            surface=surface,
-            market=market,
-            slate_length=slate_length,
-            cutoff=cutoff,
-            organic_depth=organic_depth,
-            promoted_recently=promoted_recently,
-            skipped_track_ids=skipped_track_ids,
-            model=model,
-            arm=arm,
-            explain=explain,
-            request_id=request_id,
-        )
-        return await self.score(request, deadline_s)
-
     async def claim(
         self,
         offers: Iterable[Offer | bytes],
         *,
         slate_size: int = 0,
-        history: History | ListenerHistory | None = None,
+        history: History | None = None,
         promoted_recently: int = 0,
         hold_out: bool = False,
         measures_lift: bool = False,
@@ -374,36 +301,17 @@ class ScoreCalls:
         return list(reply.results)
 
     async def score(self, request: ScoreRequest, deadline_s: float = SCORE_DEADLINE_S) -> ScoreResponse:
-        """Sends a request that you have built yourself: with offers, with slots, or as a preview.
-
-        If the reply to a request with slots is lost, the node may already have handed out tokens. The client then
-        retries without slots. The result has no placements and all its scores are 0, because nobody pays for a lift.
-        With `slots` and `slate_length`, the result always has a `slate`, even if the node is too old to build one.
+        """Sends a request for offers that you have built yourself. It needs `offers` and a `slate_length`.
 
         Raises:
-            TransientError: No node replied within the deadline.
+            UnavailableError: No node replied within the deadline.
             RefusedError: The request was refused.
         """
-        deadline = Deadline(self._nodes, deadline_s)
-        placements_lost, wants_slate = False, request.slots > 0 and request.slate_length > 0
-        while True:
-            timeout_s = deadline.share_s() if request.offers else deadline.left_s()
-            try:
-                reply: ScoreResponse = await self._nodes.attempt(
-                    lambda node: self._stub(node).Score, request, timeout_s, is_urgent=True
-                )
-            except TransientError as error:
-                if request.slots and not request.offers and isinstance(error, UnknownFateError):
-                    placements_lost, request = True, _without_slots(request)
-                if not await deadline.pause(error.retry_after_s):
-                    raise final(error, placements_lost) from None
-            else:
-                self._log_invalid_candidates(reply.invalid_candidates)
-                if placements_lost:
-                    reply = _without_lifts(request, reply)
-                if wants_slate and not reply.slate:
-                    reply.slate.extend(slate_with_slots(request, reply.placements))
-                return reply
+        reply: ScoreResponse = await repeat(
+            self._nodes, lambda node: self._stub(node).Score, request, Effect.NONE, deadline_s, is_urgent=True
+        )
+        self._log_invalid_candidates(reply.invalid_candidates)
+        return reply
 
     async def report(
         self, events: Sequence[OutcomeEvent], deadline_s: float = OUTCOME_DEADLINE_S, *, patient: bool = False
@@ -458,31 +366,11 @@ class ScoreCalls:
         if isinstance(placement_ids, str):
             raise TypeError("placement_ids must be a collection of ids, but is a single string")
         ids = list(placement_ids)
-        try:
-            return await REVERSE.call(
-                self._nodes, ids, lambda batch: ReverseRequest(placement_ids=batch, reason=reason), deadline_s
-            )
-        except InvalidRequestError as error:
-            if "tokens" in error.violations:
-                raise too_old("reversals by placement id") from None
-            raise
+        return await REVERSE.call(
+            self._nodes, ids, lambda batch: ReverseRequest(placement_ids=batch, reason=reason), deadline_s
+        )
 
 
 def _cutoff(relevances: Mapping[str, float], tracks: Iterable[str]) -> float:
     """Returns the lowest relevance of these tracks that is above 0, or else 0. A rule may add tracks of its own."""
     return min(filter(None, (clamped(relevances.get(track, 0.0)) for track in tracks)), default=0.0)
-
-
-def _without_slots(request: ScoreRequest) -> ScoreRequest:
-    preview = ScoreRequest()
-    preview.CopyFrom(request)
-    preview.slots = 0
-    return preview
-
-
-def _without_lifts(request: ScoreRequest, preview: ScoreResponse) -> ScoreResponse:
-    """Returns the reply that a node gives if no campaign promotes any candidate."""
-    reply = ScoreResponse(coverage=preview.coverage)
-    for candidate in request.candidates:
-        reply.scores.add(track_id=candidate.track_id)
-    return reply

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import lru_cache
-from typing import Any
 
 import grpc
 
-from andante.candidates import CANDIDATES_MAX, Candidates, are_track_ids, clamped, sum_without_pins
-from andante.errors import AndanteError, TransientError, too_old
-from andante.history import History, ListenerHistory
+from andante.candidates import CANDIDATES_MAX, Candidates
+from andante.errors import AndanteError, TransientError, UnsupportedError
+from andante.history import History
 from andante.hold_out import is_held_out
 from andante.names import ADDRESSES_MAX
 from andante.nodes import Nodes
 from andante.own_slate import own_slate_lists
 from andante.ranking import Slate
-from andante.requests import Lists, check_texts, listed, listeners_past, packed_request
+from andante.requests import check_texts, listed, listeners_past, packed_request
 from andante.retry import Deadline, Effect, repeat
 from andante.score_calls import CLAIM_DEADLINE_S, SCORE_DEADLINE_S, ScoreCalls
 from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, ClaimResult
@@ -43,7 +41,7 @@ class SlateCalls(ScoreCalls):
         model: str = "",
         arm: int = 0,
         organic_depth: int = 0,
-        history: History | ListenerHistory | None = None,
+        history: History | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         hold_out_share: float = 0.0,
@@ -56,10 +54,15 @@ class SlateCalls(ScoreCalls):
         A failed or refused call raises nothing. The result is then the slate without promotion, and its `error` says
         why. While the cluster is down, calls return at once.
 
-        The arguments mean the same as in `promote`. The client uses that method instead if the node is too old, a
-        track id is invalid, or the slate is longer than 500 tracks. Relevances above 1,000,000 pin their tracks, and
-        need that method only if the pins outnumber the slate or another relevance is above 50,000. The result has
-        `offers` only if it comes from `promote`.
+        Of more than 500 candidates, only the most relevant 500 can be promoted. A candidate with an invalid id or
+        relevance is ranked but never promoted. A relevance above 1,000,000 keeps its track at the top of the slate.
+
+        Pass the listener's `history`, so that any node can apply the frequency caps. `skipped_track_ids` adds to its
+        skips. Without a history, pass `promoted_recently` for the cluster's `listener_cap`.
+
+        With a `hold_out_share` above 0, `is_held_out` decides whether the listener is held out, and both groups count
+        for `lift`. A held-out listener gets the slate without promotion. Another `hold_out_salt` holds out other
+        listeners. The other arguments mean the same as in `offers`.
 
         Raises:
             ValueError: An option is out of range or contradicts another one, or the client is closed.
@@ -68,57 +71,39 @@ class SlateCalls(ScoreCalls):
             raise ValueError(f"length must be at least 0, but is {length}")
         past = listeners_past(history, promoted_recently, skipped_track_ids)
         candidates = Candidates(relevances)
-        texts = {
-            "listener_id": listener_id,
-            "surface": surface,
-            "market": market,
-            "model": model,
-            "request_id": request_id,
-        }
-        fields: dict[str, Any] = {
-            **texts,
-            "arm": arm,
-            "organic_depth": organic_depth,
-            "hold_out_share": hold_out_share,
-        }
-        pins = candidates.pins(length)
-        has_valid_ids = bool(candidates.tracks) and are_track_ids(candidates.tracks)
-        if 0 < length <= CANDIDATES_MAX and has_valid_ids and pins is not None:
-            try:
-                check_texts(**texts)
-                self._outage.check()
-                sent, lists = candidates.relevances, Lists(candidates.tracks, candidates.values)
-                if pins or len(sent) > CANDIDATES_MAX:
-                    sent = candidates.sendable()
-                    lists = Lists(list(sent), list(sent.values()))
-                request = packed_request(
-                    BuildSlateRequest,
-                    lists,
-                    slate_length=min(length, len(sent)),
-                    history=past.promotions,
-                    promoted_recently=past.promoted_recently,
-                    skipped_track_ids=[track for track in past.skipped if track in sent],
-                    hold_out=bool(hold_out_share) and is_held_out(listener_id, hold_out_share, hold_out_salt),
-                    **fields,
-                )
-                slate = _slate(await self._build_or_begin_outage(request, deadline_s))
-                return _with_pins(slate, pins, candidates) if pins else slate
-            except AndanteError as error:
-                if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-                    self._log_first_refusal(error)
-                    return Slate(candidates.best(length), error=error)
-        return await self.promote(
-            relevances,
-            length,
-            history=history,
-            promoted_recently=promoted_recently,
-            # The argument may be an iterator that is used up.
-            skipped_track_ids=past.skipped.difference(history.skipped_track_ids) if history else past.skipped,
-            hold_out_salt=hold_out_salt,
-            score_deadline_s=deadline_s / 2,
-            claim_deadline_s=deadline_s / 2,
-            **fields,
-        )
+        # A node gets only the best 500 candidates, and a longer slate has all of them without promotion.
+        if not candidates.tracks or not 0 < length <= CANDIDATES_MAX:
+            return Slate(candidates.best(length))
+        try:
+            check_texts(listener_id=listener_id, surface=surface, market=market, model=model, request_id=request_id)
+            self._outage.check()
+            sent = candidates.sendable()
+            request = packed_request(
+                BuildSlateRequest,
+                sent.relevances,
+                slate_length=min(length, len(sent.relevances)),
+                listener_id=listener_id,
+                surface=surface,
+                market=market,
+                model=model,
+                arm=arm,
+                organic_depth=organic_depth,
+                history=past.promotions,
+                promoted_recently=past.promoted_recently,
+                skipped_track_ids=[track for track in past.skipped if track in sent.relevances],
+                hold_out_share=hold_out_share,
+                hold_out=bool(hold_out_share) and is_held_out(listener_id, hold_out_share, hold_out_salt),
+                request_id=request_id,
+            )
+            slate = _slate(await self._build_or_begin_outage(request, deadline_s))
+        except AndanteError as error:
+            self._log_first_refusal(error)
+            return Slate(candidates.best(length), error=error)
+        if not sent.replaced:
+            return slate
+        tracks = [sent.replaced.get(track, track) for track in slate.tracks]
+        displaced = [sent.replaced.get(track, track) for track in slate.displaced]
+        return replace(slate, tracks=tracks, displaced=displaced)
 
     async def build_own_slate(
         self,
@@ -132,7 +117,7 @@ class SlateCalls(ScoreCalls):
         model: str = "",
         arm: int = 0,
         organic_depth: int = 0,
-        history: History | ListenerHistory | None = None,
+        history: History | None = None,
         promoted_recently: int = 0,
         skipped_track_ids: Iterable[str] = (),
         hold_out_share: float = 0.0,
@@ -142,13 +127,13 @@ class SlateCalls(ScoreCalls):
     ) -> Slate:
         """Adds promotion to a finished slate. A promoted track replaces the least relevant one, and no other moves.
 
-        If the call fails or the node is older than 0.8.0, the result has your tracks unchanged, and its `error` says
-        why. The other arguments mean the same as in `build_slate`.
+        If the call fails, the result has your tracks unchanged, and its `error` says why. The other arguments mean the
+        same as in `build_slate`.
 
         Args:
             relevances: The relevances of the slate's tracks and of the further candidates, in any order.
             tracks: Your slate, in the order of play. A track without a valid id or relevance is never displaced.
-            pinned: The tracks of the slate that must stay. They count in no listener cost.
+            pinned: The tracks of the slate that must stay. They count in no listener cost. Other ids are ignored.
 
         Raises:
             ValueError: An option is out of range or contradicts another one, or the client is closed.
@@ -187,7 +172,8 @@ class SlateCalls(ScoreCalls):
             if not reply.kept_own_slate:
                 issued = [*slate.placements.values(), *slate.held_out.values()]
                 await self._release(issued, min(deadline.left_s(), SCORE_DEADLINE_S))
-                raise too_old("own slates")
+                problem = "the node has not kept the order of the slate. Upgrade every node to 0.8.0 or later"
+                raise UnsupportedError(grpc.StatusCode.FAILED_PRECONDITION, problem)
         except AndanteError as error:
             self._log_first_refusal(error)
             return Slate(own, error=error)
@@ -213,19 +199,6 @@ class SlateCalls(ScoreCalls):
         self._outage.record_answer()
         self._log_invalid_candidates(reply.invalid_candidates)
         return reply
-
-
-def _with_pins(slate: Slate, pins: list[str], candidates: Candidates) -> Slate:
-    """Replaces the placeholders with the pins, in their true order.
-
-    It also computes the listener cost again, because a 0.7.0 node includes the placeholders in the sum.
-    """
-    relevances = candidates.relevances
-    lost = math.fsum(clamped(relevances[track]) for track in slate.displaced)
-    gained = math.fsum(clamped(relevances[track]) for track in slate.placements)
-    total = sum_without_pins(relevances[track] for track in candidates.best(len(slate.tracks)))
-    cost = min((lost - gained) / total, 1.0) if lost > gained else 0.0
-    return replace(slate, tracks=pins + slate.tracks[len(pins) :], listener_cost=cost)
 
 
 def _slate(reply: BuildSlateResponse) -> Slate:

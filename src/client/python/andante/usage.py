@@ -21,15 +21,16 @@ class Usages:
     def add(self, surface: str, model: str, reply: ScoreResponse, slate: Slate) -> None:
         """Counts the slate that was built from a reply."""
         offers = sum(not offer.protects for offer in reply.offers)
-        # An older node does not say what it has assumed.
         if not offers or not reply.listener_cost:
             return
+        # One huge relevance would hide the cost in the slate's own figure, but it does not in the node's.
+        assumed_cost = reply.listener_cost * len(slate.placements) / offers
         with self._lock:
             usage = self._sums.setdefault((surface, model), OfferUsage())
             usage.offers += offers
             usage.offered_cost += reply.listener_cost
             usage.used += len(slate.placements)
-            usage.used_cost += min(max(slate.listener_cost, 0.0), 1.0)
+            usage.used_cost += min(max(slate.listener_cost, assumed_cost), 1.0)
             if len(self._sums) > SOURCES_MAX:
                 del self._sums[next(iter(self._sums))]
 
