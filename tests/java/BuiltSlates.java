@@ -3,15 +3,15 @@ import andante.client.HoldOut;
 import andante.client.RankRequest;
 import andante.client.Ranking;
 import andante.client.Slate;
+import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
 import andante.v1.Placement;
-import andante.v1.ScoreResponse;
 import andante.v1.SlateTrack;
 import io.grpc.Status;
 import java.time.Duration;
 import java.util.List;
 
-/** Checks what the blocking and the asynchronous call for a finished slate send, repeat and fall back to. */
+/** Checks what the blocking and the asynchronous call for a finished slate send, repeat and return. */
 final class BuiltSlates {
     private static final Duration DEADLINE = Retries.DEADLINE;
     private static final HoldOut HOLD_OUT = new HoldOut(0.6);
@@ -28,6 +28,7 @@ final class BuiltSlates {
     public static void main(String[] args) throws Exception {
         check((node, request, deadline) -> node.client.buildSlate(request, 2, HOLD_OUT, deadline));
         check((node, request, deadline) -> node.client.buildSlateAsync(request, 2, HOLD_OUT, deadline).join());
+        aSlateWithoutRoomForPromotionNeedsNoCall();
         Histories.check();
         OwnSlates.check();
         Callers.check();
@@ -50,36 +51,43 @@ final class BuiltSlates {
                 List.of(sent.getTrackIdsCount(), sent.getSkippedTrackIdsList(), sent.getHoldOut()),
                 List.of(500, List.of("b"), true));
         }
-        // An older node and a faulty candidate get a request for offers.
-        ScoreResponse noOffers = ScoreResponse.getDefaultInstance();
-        try (Prepared node = new Prepared(Status.UNIMPLEMENTED, noOffers, noOffers, Status.INVALID_ARGUMENT)) {
-            Retries.check(shown(call.build(node, request("anna"), DEADLINE)), "[a, b] false");
-            Retries.check(shown(call.build(node, request("anna").add("", 2), DEADLINE)), "[, a] false");
-            Retries.check(shown(call.build(node, request("anna"), DEADLINE)), "[a, b] true");
-            Retries.check(List.of(node.slates.size(), node.scores.size()), List.of(2, 2));
-        }
-        // A pin is sent with a valid relevance, and comes back with its own. It does not count in the listener cost.
-        BuildSlateResponse pinned = BUILT.toBuilder()
-            .setTracks(0, SlateTrack.newBuilder().setTrackId("(faulty candidate 3)").setCandidate(3).setRelevance(1e6))
-            .build();
-        try (Prepared node = new Prepared(pinned)) {
-            Slate slate = call.build(node, request("anna").add("p", 1e9), DEADLINE);
-            Retries.check(node.slates.get(0).getRelevances(3), 1e6);
-            Retries.check(shown(slate), "[p, c] false");
-            Retries.check(List.of(slate.tracks().get(0).relevance(), slate.listenerCost()), List.of(1e9, 0.5));
-        }
-        // Pins that a node could misplace get a request for offers.
-        for (RankRequest request : List.of(
-                request("anna").add("q", 2e6).add("r", 2e6),
-                request("anna").add("q", 6e5),
-                request("anna").add("p", 2e6),
-                request("anna").add("p", 0.1))) {
-            try (Prepared node = new Prepared(noOffers)) {
-                call.build(node, request.add("p", 1e9), DEADLINE);
-                Retries.check(List.of(node.slates.size(), node.scores.size()), List.of(0, 1));
+        // A refusal gives the slate without promotion, and does not affect the next call.
+        try (Prepared node = new Prepared(Status.UNIMPLEMENTED, Prepared.invalid("market"), BUILT)) {
+            for (Status.Code code : List.of(Status.Code.UNIMPLEMENTED, Status.Code.INVALID_ARGUMENT)) {
+                RankRequest request = new RankRequest("anna", "radio", null).add("c", .5).add("a", 1);
+                Slate slate = call.build(node, request, DEADLINE);
+                Retries.check(List.of(shown(slate), code(slate)), List.of("[a, c] true", code));
             }
+            Retries.check(shown(call.build(node, request("anna"), DEADLINE)), "[a, c] false");
+            Retries.check(List.of(node.slates.size(), node.scores.size()), List.of(3, 0));
         }
-        // During an outage, only the first listener's request is sent.
+        // An invalid id is sent as a placeholder and comes back. A huge relevance is sent as it is.
+        String overlong = "é".repeat(33);
+        BuildSlateResponse faulty = BuildSlateResponse.newBuilder()
+            .addTracks(SlateTrack.newBuilder().setTrackId("huge"))
+            .addTracks(SlateTrack.newBuilder().setTrackId("(faulty candidate 1)"))
+            .addDisplaced(SlateTrack.newBuilder().setTrackId("(faulty candidate 2)"))
+            .build();
+        try (Prepared node = new Prepared(faulty)) {
+            RankRequest request = many().add(overlong, 700).add(null, 800).add("huge", 2e6).add("n", Double.NaN);
+            Slate slate = call.build(node, request, DEADLINE);
+            Retries.check(List.of(shown(slate), slate.tracks().get(1).candidate()), List.of("[huge, ] false", 601));
+            Retries.check(slate.displaced().get(0).trackId(), overlong);
+            BuildSlateRequest sent = node.slates.get(0);
+            Retries.check(
+                sent.getTrackIdsList().subList(0, 4),
+                List.of("huge", "(faulty candidate 1)", "(faulty candidate 2)", "t599"));
+            Retries.check(sent.getRelevancesList().subList(0, 4), List.of(2e6, 800., 700., 599.));
+            Retries.check(List.of(sent.getTrackIdsCount(), sent.getTrackIds(499)), List.of(500, "t103"));
+        }
+        // A cutoff is refused with the name of its replacement.
+        try (Prepared node = new Prepared()) {
+            Slate slate = call.build(node, request("anna").cutoff(0.5), DEADLINE);
+            Retries.check(List.of(shown(slate), code(slate)), List.of("[a, b] true", Status.Code.INVALID_ARGUMENT));
+            Retries.check(slate.error().orElseThrow().getMessage().contains("buildOwnSlate"), true);
+            Retries.check(node.slates, List.of());
+        }
+        // During an outage, only the first listener's request is sent, until a probe is answered.
         try (Prepared node = new Prepared()) {
             node.isDown = true;
             Retries.check(shown(call.build(node, request("anna"), Client.SCORE_DEADLINE)), "[a, b] true");
@@ -87,7 +95,33 @@ final class BuiltSlates {
             Retries.check(node.slates.stream().anyMatch(sent -> sent.getListenerId().equals("ben")), false);
             // A node that reaches no shard still answers Score, so only a slate shows that the outage is over.
             Callers.until(() -> node.slates.stream().anyMatch(sent -> sent.getListenerId().equals("probe")));
+            node.rule = (request, parent) -> BUILT;
+            Callers.until(() -> call.build(node, request("anna"), DEADLINE).error().isEmpty());
         }
+    }
+
+    private static void aSlateWithoutRoomForPromotionNeedsNoCall() throws Exception {
+        try (Prepared node = new Prepared()) {
+            Slate slate = node.client.buildSlate(many(), 501, HOLD_OUT, DEADLINE);
+            Retries.check(List.of(slate.tracks().size(), slate.tracks().get(500).trackId()), List.of(501, "t99"));
+            Retries.check(slate.error().isPresent(), false);
+            Retries.check(shown(node.client.buildSlate(request("anna"), 0, HOLD_OUT, DEADLINE)), "[] false");
+            RankRequest empty = new RankRequest("anna", "radio", "SE");
+            Retries.check(shown(node.client.buildSlateAsync(empty, 2, HOLD_OUT, DEADLINE).join()), "[] false");
+            Retries.check(node.slates, List.of());
+        }
+    }
+
+    private static RankRequest many() {
+        RankRequest request = new RankRequest("anna", "radio", "SE");
+        for (int i = 0; i < 600; i++) {
+            request.add("t" + i, i);
+        }
+        return request;
+    }
+
+    private static Status.Code code(Slate slate) {
+        return slate.error().orElseThrow().getStatus().getCode();
     }
 
     private static RankRequest request(String listener) {

@@ -4,8 +4,6 @@ import andante.client.RankRequest;
 import andante.client.Slate;
 import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
-import andante.v1.ScoreRequest;
-import andante.v1.ScoreResponse;
 import io.grpc.Context;
 import io.grpc.Status;
 import java.time.Duration;
@@ -23,39 +21,29 @@ final class Callers {
     /** The shortest deadline whose expiry begins an outage by itself. */
     private static final Duration BRIEF = Client.SCORE_DEADLINE;
 
-    private interface Call {
-        Slate slate(Client client, String listener, Duration deadline);
-    }
-
-    private static final Call BUILT =
-        (client, listener, deadline) -> client.buildSlate(request(listener), 1, HoldOut.NONE, deadline);
-    private static final Call PROMOTED =
-        (client, listener, deadline) -> client.slate(request(listener), 1, HoldOut.NONE, deadline, deadline);
-
     private Callers() {}
 
     static void check() throws Exception {
-        aCallThatCausesItsOwnFailureBeginsNoOutage(BUILT);
-        aCallThatCausesItsOwnFailureBeginsNoOutage(PROMOTED);
+        aCallThatCausesItsOwnFailureBeginsNoOutage();
         anOutageBeginsAndEndsBehindAProxyThatRoutesByAHeader(Status.UNAVAILABLE);
         anOutageBeginsAndEndsBehindAProxyThatRoutesByAHeader(Status.UNIMPLEMENTED);
     }
 
-    private static void aCallThatCausesItsOwnFailureBeginsNoOutage(Call call) throws Exception {
+    private static void aCallThatCausesItsOwnFailureBeginsNoOutage() throws Exception {
         ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
         try (Prepared node = new Prepared()) {
             node.rule = (request, parent) -> parent == null && listenerOf(request).length() < 100
                 ? replyUnlessHasty(request)
                 : Status.INTERNAL;
             List<Callable<Slate>> oddCalls = List.of(
-                () -> call.slate(node.client.withHeader("traceparent", "odd"), "anna", BRIEF),
-                () -> call.slate(node.client, "hasty", Duration.ofMillis(10)),
+                () -> slate(node.client.withHeader("traceparent", "odd"), "anna", BRIEF),
+                () -> slate(node.client, "hasty", Duration.ofMillis(10)),
                 () -> Context.current().withDeadlineAfter(10, TimeUnit.MILLISECONDS, timer)
-                    .call(() -> call.slate(node.client, "hasty", BRIEF)),
-                () -> call.slate(node.client, "x".repeat(200_000), BRIEF));
+                    .call(() -> slate(node.client, "hasty", BRIEF)),
+                () -> slate(node.client, "x".repeat(200_000), BRIEF));
             for (Callable<Slate> oddCall : oddCalls) {
                 Retries.check(oddCall.call().error().isPresent(), true);
-                Retries.check(call.slate(node.client, "anna", DEADLINE).error(), Optional.empty());
+                Retries.check(slate(node.client, "anna", DEADLINE).error(), Optional.empty());
             }
         } finally {
             timer.shutdownNow();
@@ -67,12 +55,12 @@ final class Callers {
             Client routed = node.client.withHeader("traceparent", "route");
             node.rule = (request, route) -> route == null ? withoutRoute : Status.UNAVAILABLE;
             until(() -> {
-                String listener = "listener-" + node.scores.size();
-                PROMOTED.slate(routed, listener, BRIEF);
-                return node.scores.stream().noneMatch(sent -> sent.getListenerId().equals(listener));
+                String listener = "listener-" + node.slates.size();
+                slate(routed, listener, BRIEF);
+                return node.slates.stream().noneMatch(sent -> sent.getListenerId().equals(listener));
             });
             node.rule = (request, route) -> route == null ? withoutRoute : replyUnlessHasty(request);
-            until(() -> PROMOTED.slate(routed, "anna", DEADLINE).error().isEmpty());
+            until(() -> slate(routed, "anna", DEADLINE).error().isEmpty());
         }
     }
 
@@ -88,18 +76,14 @@ final class Callers {
         if (listenerOf(request).equals("hasty")) {
             return Prepared.SILENCE;
         }
-        return request instanceof ScoreRequest
-            ? ScoreResponse.getDefaultInstance()
-            : BuildSlateResponse.getDefaultInstance();
+        return BuildSlateResponse.getDefaultInstance();
     }
 
     private static String listenerOf(Object request) {
-        return request instanceof ScoreRequest score
-            ? score.getListenerId()
-            : ((BuildSlateRequest) request).getListenerId();
+        return ((BuildSlateRequest) request).getListenerId();
     }
 
-    private static RankRequest request(String listener) {
-        return new RankRequest(listener, "radio", "SE").add("a", 1.0);
+    private static Slate slate(Client client, String listener, Duration deadline) {
+        return client.buildSlate(new RankRequest(listener, "radio", "SE").add("a", 1.0), 1, HoldOut.NONE, deadline);
     }
 }

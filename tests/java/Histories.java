@@ -1,7 +1,6 @@
 import andante.client.ClaimOptions;
 import andante.client.History;
 import andante.client.HoldOut;
-import andante.client.ListenerHistory;
 import andante.client.RankRequest;
 import andante.client.Slate;
 import andante.v1.BuildSlateRequest;
@@ -11,11 +10,12 @@ import andante.v1.Offer;
 import andante.v1.Placement;
 import andante.v1.ScoreResponse;
 import com.google.protobuf.ByteString;
-import io.grpc.Status;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -28,6 +28,8 @@ final class Histories {
 
     static void check() throws Exception {
         keepsWhatTheCapsNeed();
+        keepsTheLatestSkips();
+        countsPromotionsWithoutACampaignUntilTheyExpire();
         refusesBadEntries();
         isSent();
     }
@@ -59,6 +61,30 @@ final class Histories {
         Retries.check(full.promotions().get(0).timeMs(), NOW.toEpochMilli() + 10);
     }
 
+    private static void keepsTheLatestSkips() {
+        History history = History.EMPTY.withSkip("a", NOW.plusMillis(30)).withSkip("b", NOW.plusMillis(29));
+        history = history.withSkip("a", NOW.plusMillis(5)).withSkip(null, NOW.plusMillis(40));
+        Retries.check(history.skippedTrackIds(), List.of("a", "b"));
+        Retries.check(history.forgetting(NOW, NOW.plusMillis(30)).skippedTrackIds(), List.of("a"));
+        for (int laterMs = 100; laterMs < 700; laterMs++) {
+            history = history.withSkip("t" + laterMs, NOW.plusMillis(laterMs));
+        }
+        Retries.check(history.skippedMs().size(), 500);
+        Retries.check(Collections.min(history.skippedMs().values()), NOW.toEpochMilli() + 200);
+    }
+
+    private static void countsPromotionsWithoutACampaignUntilTheyExpire() {
+        long nowMs = NOW.toEpochMilli();
+        // A JSON mapper makes this call for what the class ListenerHistory of version 0.8.0 has stored.
+        History history = new History(null, 0, Map.of("b", nowMs), List.of(nowMs - 1, nowMs));
+        Retries.check(List.of(history.promotedRecently(), history.skippedTrackIds()), List.of(2, List.of("b")));
+        Retries.check(history.toMessage(), History.EMPTY.toMessage());
+
+        history = history.with(slate("x", "y"), NOW).withNotUsed(token("y")).withSkip("c", NOW).forgetting(NOW, NOW);
+        Retries.check(history.promotedRecently(), 2);
+        Retries.check(history.with(slate(), NOW.plus(Duration.ofDays(7)).plusMillis(1)).promotedRecently(), 0);
+    }
+
     private static void refusesBadEntries() {
         Instant inSeconds = Instant.ofEpochMilli(NOW.getEpochSecond());
         List<Runnable> mistakes = List.of(
@@ -67,7 +93,8 @@ final class Histories {
             () -> HISTORY.withSkip("t", inSeconds),
             () -> new History.Promotion("x", NOW.getEpochSecond(), 0),
             () -> new History(List.of(), 0, Map.of("t", NOW.getEpochSecond())),
-            // A JSON mapper makes this call for a stored ListenerHistory.
+            () -> new History(null, 0, Map.of(), List.of(NOW.getEpochSecond())),
+            () -> new History(null, 0, Map.of(), Arrays.asList((Long) null)),
             () -> new History(null, 0, Map.of()));
         for (Runnable mistake : mistakes) {
             try {
@@ -84,23 +111,26 @@ final class Histories {
         try (Prepared node = new Prepared(built, built, built)) {
             node.client.buildSlate(request().history(History.EMPTY), 1, HoldOut.NONE, DEADLINE);
             node.client.buildOwnSlate(request().history(History.EMPTY), 1, List.of(), HoldOut.NONE, DEADLINE);
-            node.client.buildSlate(request().history(ListenerHistory.EMPTY), 1, HoldOut.NONE, DEADLINE);
+            node.client.buildSlate(request(), 1, HoldOut.NONE, DEADLINE);
             Retries.check(node.slates.stream().map(BuildSlateRequest::hasHistory).toList(), List.of(true, true, false));
         }
-        // An older node gets the history with the request for offers and with the claim.
+        // The history also goes with a request for offers and with its claim.
         Offer offer = Offer.newBuilder().setTrackId("c").setScore(1).build();
         ScoreResponse offered = ScoreResponse.newBuilder().addOffers(offer).build();
         ClaimResponse claimed = ClaimResponse.getDefaultInstance();
-        try (Prepared node = new Prepared(Status.UNIMPLEMENTED, offered, claimed, claimed)) {
-            node.client.buildSlate(request().history(HISTORY).skippedTrackIds(List.of("a")), 1, HoldOut.NONE, DEADLINE);
+        try (Prepared node = new Prepared(built, offered, claimed)) {
+            RankRequest request = request().slateLength(1).history(HISTORY).skippedTrackIds(List.of("a", "elsewhere"));
+            node.client.buildSlate(request, 1, HoldOut.NONE, DEADLINE);
+            node.client.rank(request, DEADLINE);
             node.client.claimOffers(List.of(offer), HISTORY, ClaimOptions.DEFAULT, DEADLINE);
             Retries.check(node.slates.get(0).getHistory(), HISTORY.toMessage());
+            Retries.check(node.slates.get(0).getSkippedTrackIdsList(), List.of("a", "b"));
+            Retries.check(node.slates.get(0).getPromotedRecently(), 2);
             Retries.check(node.scores.get(0).getHistory(), HISTORY.toMessage());
             Retries.check(node.scores.get(0).getSkippedTrackIdsList(), List.of("a", "b"));
-            for (int i = 0; i < 2; i++) {
-                Retries.check(node.claims.get(i).getHistory(), HISTORY.toMessage());
-                Retries.check(node.claims.get(i).getPromotedRecently(), 2);
-            }
+            Retries.check(node.scores.get(0).getPromotedRecently(), 2);
+            Retries.check(node.claims.get(0).getHistory(), HISTORY.toMessage());
+            Retries.check(node.claims.get(0).getPromotedRecently(), 2);
         }
     }
 

@@ -1,18 +1,18 @@
 import andante.client.ClaimOptions;
 import andante.client.Client;
 import andante.client.Events;
+import andante.client.HoldOut;
 import andante.client.RankRequest;
 import andante.client.Ranking;
+import andante.client.Slate;
 import andante.v1.CampaignServiceGrpc;
-import andante.v1.Candidate;
 import andante.v1.GetCampaignRequest;
+import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeKind;
 import andante.v1.OutcomeResult;
 import andante.v1.Placement;
 import andante.v1.ReversalResult;
-import andante.v1.ScoreRequest;
-import andante.v1.ScoreResponse;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -29,12 +29,13 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 
 /**
- * Asks for scores and reports outcomes until standard input ends; then prints the counts as JSON.
+ * Asks for slates and reports outcomes until standard input ends; then prints the counts as JSON.
  *
  * <p>Any call that fails ends it at once.
  */
 final class Load {
     private static final int LISTENERS = 4;
+    private static final int SLATE_LENGTH = 5;
     private static final long PAUSE_MS = 50;
     /** Only a bug takes longer, even if the machine is busy. */
     private static final Duration DEADLINE = Duration.ofSeconds(30);
@@ -45,12 +46,10 @@ final class Load {
     public static void main(String[] args) throws Exception {
         List<String> addresses = List.of(System.getenv("ANDANTE_ADDR").split(","));
         byte[] caPem = Files.readAllBytes(Path.of(System.getenv("ANDANTE_CA")));
-        // The first two tokens are refused: one for the call that warms the client up, and one for the score.
+        // The first two tokens are refused: one for the call that warms the client up, and one for the slate.
         var tokens = List.of("first", "second", System.getenv("ANDANTE_TOKEN")).iterator();
         try (Client client = Client.connectWithTokens(addresses, caPem, tokens::next)) {
-            ScoreRequest.Builder preview = ScoreRequest.newBuilder().setListenerId("anna").setSurface("radio");
-            preview.setMarket("SE").addCandidates(Candidate.newBuilder().setTrackId("none").setRelevance(1));
-            client.score(preview.build(), Duration.ofMinutes(1));
+            buildSlate(client, new RankRequest("anna", "radio", "SE").add("none", 1));
         }
         try (Client client = Client.connect(addresses, caPem, System.getenv("ANDANTE_TOKEN"))) {
             // The stubs of other services work on the same channel.
@@ -63,11 +62,12 @@ final class Load {
 
     /** Asks until the campaign makes an offer, because pacing may hold it back. */
     private static void billAndReverseAPlay(Client client) {
-        RankRequest request = new RankRequest("anna", "radio", "SE").add("nl-01", 0.9).add("other-7", -0.003);
+        RankRequest request = nearMiss("anna").add("other-7", -0.003).slateLength(SLATE_LENGTH);
         for (long end = System.nanoTime() + DEADLINE.toNanos(); System.nanoTime() - end < 0; ) {
             Ranking ranking = client.rank(request, DEADLINE);
-            ranking = ranking.withClaims(client.claimOffers(ranking.offersIn(1), ClaimOptions.DEFAULT, DEADLINE));
-            Placement placement = ranking.top(1).get(0).placement().orElse(null);
+            List<Offer> offers = ranking.tracks().stream().flatMap(track -> track.offer().stream()).toList();
+            ranking = ranking.withClaims(client.claimOffers(offers, ClaimOptions.DEFAULT, DEADLINE));
+            Placement placement = ranking.tracks().get(0).placement().orElse(null);
             if (placement != null) {
                 OutcomeEvent event = Events.played(placement.getToken(), Duration.ofSeconds(187));
                 Retries.check(client.report(List.of(event), DEADLINE).get(0).getBilledMicros(), 1_000L);
@@ -77,6 +77,23 @@ final class Load {
             }
         }
         throw new AssertionError("no offer was placed");
+    }
+
+    /** Returns a request whose promoted track just misses the slate. */
+    private static RankRequest nearMiss(String listener) {
+        RankRequest request = new RankRequest(listener, "radio", "SE");
+        for (int i = 0; i < SLATE_LENGTH; i++) {
+            request.add("organic-" + i, 1);
+        }
+        return request.add("nl-01", 0.999);
+    }
+
+    private static Slate buildSlate(Client client, RankRequest request) {
+        Slate slate = client.buildSlate(request, SLATE_LENGTH, HoldOut.NONE, DEADLINE);
+        if (slate.error().isPresent()) {
+            throw slate.error().get();
+        }
+        return slate;
     }
 
     private void run(Client client) throws Exception {
@@ -109,18 +126,13 @@ final class Load {
     }
 
     private Void listen(Client client, String listener) throws InterruptedException {
-        ScoreRequest.Builder request = ScoreRequest.newBuilder()
-            .setSurface("radio")
-            .setMarket("SE")
-            .setSlots(1)
-            .addCandidates(Candidate.newBuilder().setTrackId("nl-01").setRelevance(0.9));
         try {
             for (int number = 0; !ended.await(PAUSE_MS, TimeUnit.MILLISECONDS); number++) {
                 // A returning listener would soon reach the frequency cap.
-                ScoreResponse reply = client.score(request.setListenerId(listener + "-" + number).build(), DEADLINE);
+                Slate slate = buildSlate(client, nearMiss(listener + "-" + number));
                 counts.merge("scores", 1, Integer::sum);
                 List<OutcomeEvent> events = new ArrayList<>();
-                for (Placement placement : reply.getPlacementsList()) {
+                for (Placement placement : slate.placements()) {
                     events.add(OutcomeEvent.newBuilder()
                         .setToken(placement.getToken())
                         .setKind(OutcomeKind.OUTCOME_KIND_STREAM)

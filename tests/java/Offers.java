@@ -4,7 +4,6 @@ import andante.client.HoldOut;
 import andante.client.PlacementIds;
 import andante.client.RankRequest;
 import andante.client.Ranking;
-import andante.v1.CandidateScore;
 import andante.v1.ClaimRequest;
 import andante.v1.ClaimResponse;
 import andante.v1.ClaimResult;
@@ -35,7 +34,8 @@ import java.util.stream.Stream;
 final class Offers {
     private static final Duration DEADLINE = Retries.DEADLINE;
     private static final RankRequest REQUEST =
-        new RankRequest("anna", "radio", "SE").arm(7).add("a", 1).add("b", .9).add("c", .8).add("d", .7).add("e", .6);
+        new RankRequest("anna", "radio", "SE").arm(7).slateLength(2).organicDepth(2)
+            .add("a", 1).add("b", .9).add("c", .8).add("d", .7).add("e", .6);
     /** The lifted values are a 1.1, b 0.9, c 1.2, d 1.4 and e 0.96. */
     private static final List<Offer> OFFERS = List.of(offer("a", .1), offer("c", .5), offer("d", 1), offer("e", .6));
     private static final ClaimResult REFUSED =
@@ -46,7 +46,6 @@ final class Offers {
         onlyTheEndOfAPlayIsALastReport();
         aRankerScoresAndClaims();
         aClaimIsRepeatedOnlyIfNoNodeStartedIt();
-        anOldNodeIsNamed();
         aListenerIsHeldOutByEveryShareAboveTheirPoint(Path.of(args[0]));
         bothGroupsMakeTheSameClaimAndOnlyOneGetsTheLift();
         onlyTokensWithoutAFinalStatusAreReversedAgain();
@@ -57,18 +56,14 @@ final class Offers {
     private static void onlyPaidLiftsRemain() {
         Ranking ranking = Ranking.of(List.of("a", "b", "c", "d", "e"), List.of(1., .9, .8, .7, .6), OFFERS);
         Retries.check(order(ranking), "dcaeb");
-        List<Integer> sizes = List.of(0, 1, 2, 3, 4, 9);
-        List<String> inSlate = sizes.stream().map(size -> ids(ranking.offersIn(size))).toList();
-        Retries.check(inSlate, List.of("", "d", "dc", "cda", "deca", "dcae"));
-        List<String> moved = sizes.stream().map(size -> ids(ranking.movedInto(size))).toList();
-        Retries.check(moved, List.of("", "d", "dc", "d", "e", ""));
-        Retries.check(ids(ranking.withoutLift("d").movedInto(3)), "e");
-
         Retries.check(order(ranking.withClaims(List.of(placed("d", false), placed("c", false)))), "DCabe");
         Retries.check(order(ranking.withClaims(List.of(REFUSED, placed("c", false)))), "Cabde");
         Retries.check(order(ranking.withClaims(List.of(placed("d", true)))), "abcDe");
         Retries.check(order(ranking.withClaims(List.of())), "abcde");
-        Retries.check(ranking.withClaims(List.of(placed("d", false))).offersIn(9), List.of());
+
+        Offer protecting = offer("b", 1).toBuilder().setProtects(true).build();
+        Ranking kept = Ranking.of(List.of("a", "b"), List.of(1., .9), List.of(protecting, offer("unknown", 1)));
+        Retries.check(List.of(order(kept), kept.protects("a"), kept.protects("b")), List.of("ab", false, true));
 
         RankRequest odd = new RankRequest("anna", "radio", "SE").add("n", Double.NaN).add("a", .5).add("m", -.1);
         Retries.check(order(odd.add("b", .2).add("c", .5).add("b", .5).withoutOffers()), "abcmn");
@@ -98,8 +93,9 @@ final class Offers {
             Retries.check(node.scores, List.of(REQUEST.toScoreRequest(), REQUEST.toScoreRequest()));
             ScoreRequest sent = node.scores.get(1);
             Retries.check(List.of(sent.getOffers(), sent.getArm(), sent.getTrackIdsCount()), List.of(true, 7, 5));
+            Retries.check(List.of(sent.getSlateLength(), sent.getOrganicDepth()), List.of(2, 2));
 
-            List<Offer> moved = ranking.movedInto(2);
+            List<Offer> moved = offersOfTheBestTwo(ranking);
             List<ClaimResult> results = node.client.claimOffers(moved, ClaimOptions.DEFAULT, DEADLINE);
             Retries.check(order(ranking.withClaims(results)), "Cabde");
             node.client.claimOffers(moved, new ClaimOptions(true, Duration.ofSeconds(20)), DEADLINE);
@@ -130,21 +126,6 @@ final class Offers {
         }
     }
 
-    private static void anOldNodeIsNamed() throws Exception {
-        Object preview = ScoreResponse.newBuilder().addScores(CandidateScore.newBuilder().setScore(0.5)).build();
-        Object noMethod = Prepared.refusal(Status.UNIMPLEMENTED, "NO_SUCH_METHOD");
-        Object noCandidates = Prepared.invalid("candidates");
-        try (Prepared node = new Prepared(preview, noCandidates, noMethod, noMethod, Prepared.invalid("market"))) {
-            List<Runnable> calls = List.of(
-                () -> node.client.score(ScoreRequest.newBuilder().setOffers(true).build(), DEADLINE),
-                () -> node.client.rank(REQUEST, DEADLINE),
-                () -> node.client.claim(ClaimRequest.getDefaultInstance(), DEADLINE),
-                () -> node.client.reverse(tokens("a"), "stream farm", DEADLINE));
-            calls.forEach(call -> Retries.check(failure(call), Status.Code.FAILED_PRECONDITION));
-            Retries.check(failure(() -> node.client.rank(REQUEST, DEADLINE)), Status.Code.INVALID_ARGUMENT);
-        }
-    }
-
     private static void aListenerIsHeldOutByEveryShareAboveTheirPoint(Path points) throws Exception {
         List<String> lines = Files.readAllLines(points);
         Retries.check(lines.size(), 10);
@@ -171,7 +152,9 @@ final class Offers {
             ClaimResponse claimed = ClaimResponse.newBuilder().addResults(REFUSED).addResults(result).build();
             try (Prepared node = new Prepared(offered, claimed)) {
                 // Anna's point is 0.59.
-                Ranking ranking = node.client.promote(REQUEST, 2, new HoldOut(isHeldOut ? .6 : .5), DEADLINE, DEADLINE);
+                ClaimOptions options = new HoldOut(isHeldOut ? .6 : .5).claimOptions("anna").withSlateSize(2);
+                Ranking ranking = node.client.rank(REQUEST, DEADLINE);
+                ranking = ranking.withClaims(node.client.claimOffers(offersOfTheBestTwo(ranking), options, DEADLINE));
                 ClaimRequest.Builder claim = ClaimRequest.newBuilder().addAllQuotes(tokens("dc")).setSlateSize(2);
                 claim.setHoldOutShare(isHeldOut ? .6 : .5);
                 Retries.check(node.claims, List.of(claim.setMeasuresLift(true).setHoldOut(isHeldOut).build()));
@@ -234,11 +217,11 @@ final class Offers {
     }
 
     /** An offer whose quote is its track's id. */
-    static Offer offer(String track, double score) {
+    private static Offer offer(String track, double score) {
         return Offer.newBuilder().setTrackId(track).setScore(score).setQuote(ByteString.copyFromUtf8(track)).build();
     }
 
-    static ClaimResult placed(String track, boolean holdOut) {
+    private static ClaimResult placed(String track, boolean holdOut) {
         Placement.Builder placement = Placement.newBuilder().setTrackId(track).setHoldOut(holdOut);
         return ClaimResult.newBuilder().setStatus(ClaimStatus.CLAIM_STATUS_PLACED).setPlacement(placement).build();
     }
@@ -250,8 +233,8 @@ final class Offers {
             .collect(Collectors.joining());
     }
 
-    private static String ids(List<Offer> offers) {
-        return offers.stream().map(Offer::getTrackId).collect(Collectors.joining());
+    private static List<Offer> offersOfTheBestTwo(Ranking ranking) {
+        return ranking.tracks().subList(0, 2).stream().flatMap(track -> track.offer().stream()).toList();
     }
 
     private static String text(OutcomeEvent event) {

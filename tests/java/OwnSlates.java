@@ -53,7 +53,7 @@ final class OwnSlates {
             Retries.check(sent.getTrackIdsList().subList(0, 4), List.of("seed", "(faulty candidate 1)", "b", "t599"));
             Retries.check(sent.getPinnedTrackIdsList(), List.of("seed", "(faulty candidate 1)"));
         }
-        // The reply of an older node is released.
+        // A reply that has not kept the order is released.
         Placement heldOut = placement("d").toBuilder().setHoldOut(true).build();
         BuildSlateResponse sorted =
             BuildSlateResponse.newBuilder().addTracks(PROMOTED).addHeldOut(heldOut).setListenerCost(0.1).build();
@@ -64,7 +64,7 @@ final class OwnSlates {
                 node.reports.get(0).getEventsList(),
                 List.of(Events.notUsed(PLACEMENT.getToken()), Events.notUsed(heldOut.getToken())));
         }
-        // No error leads to offers and claims.
+        // An error leaves the slate unchanged.
         try (Prepared node = new Prepared(Status.UNIMPLEMENTED, Status.INVALID_ARGUMENT)) {
             checkUnchanged(call.build(node, request, 3), Status.Code.UNIMPLEMENTED);
             checkUnchanged(call.build(node, request, 3), Status.Code.INVALID_ARGUMENT);

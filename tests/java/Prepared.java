@@ -133,11 +133,6 @@ final class Prepared implements AutoCloseable {
             .build();
     }
 
-    /** The slots of each score request so far. */
-    List<Integer> slots() {
-        return scores.stream().map(ScoreRequest::getSlots).toList();
-    }
-
     /** An error with a reason, as a node sends it. */
     static StatusRuntimeException refusal(Status status, String reason) {
         ByteString domain = field(2, ByteString.copyFromUtf8("andante"));

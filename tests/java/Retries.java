@@ -1,6 +1,8 @@
 import andante.client.Client;
 import andante.v1.Candidate;
-import andante.v1.CandidateScore;
+import andante.v1.ClaimRequest;
+import andante.v1.ClaimResponse;
+import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeStatus;
@@ -21,28 +23,23 @@ final class Retries {
     static final Duration DEADLINE = Duration.ofSeconds(30);
 
     public static void main(String[] args) throws Exception {
-        ScoreRequest preview = ScoreRequest.newBuilder().addCandidates(Candidate.newBuilder().setTrackId("t")).build();
-        ScoreRequest placing = preview.toBuilder().setSlots(1).build();
-        ScoreResponse lifted = ScoreResponse.newBuilder()
-            .addScores(CandidateScore.newBuilder().setTrackId("t").setScore(0.5).setCampaign("c"))
+        ScoreRequest request = ScoreRequest.newBuilder()
+            .setOffers(true)
+            .setSlateLength(1)
+            .addCandidates(Candidate.newBuilder().setTrackId("t"))
             .build();
-        // A score with slots whose answer is lost gets no more placements, and lifts no track.
-        try (Prepared node = new Prepared(Status.UNAVAILABLE, lifted)) {
-            CandidateScore unlifted = CandidateScore.newBuilder().setTrackId("t").build();
-            check(node.client.score(placing, DEADLINE).getScoresList(), List.of(unlifted));
-            check(node.slots(), List.of(1, 0));
-        }
-        // A request that a node has rejected before any work keeps its slots, and a preview keeps its scores.
+        ScoreResponse lifted =
+            ScoreResponse.newBuilder().addOffers(Offer.newBuilder().setTrackId("t").setScore(0.5)).build();
+        // A request for offers is repeated unchanged, whether or not a node has worked on it.
         Object draining = Prepared.refusal(Status.UNAVAILABLE, "DRAINING");
-        try (Prepared node = new Prepared(draining, lifted, Status.UNAVAILABLE, lifted)) {
-            check(node.client.score(placing, DEADLINE), lifted);
-            check(node.client.score(preview, DEADLINE), lifted);
-            check(node.slots(), List.of(1, 1, 0, 0));
+        try (Prepared node = new Prepared(draining, Status.UNAVAILABLE, lifted)) {
+            check(node.client.score(request, DEADLINE), lifted);
+            check(node.scores, Collections.nCopies(3, request));
         }
         // A header goes with every attempt of the client that has it.
         try (Prepared node = new Prepared(Status.UNAVAILABLE, lifted, lifted)) {
-            node.client.withHeader("traceparent", "old").withHeader("Traceparent", "new").score(preview, DEADLINE);
-            node.client.score(preview, DEADLINE);
+            node.client.withHeader("traceparent", "old").withHeader("Traceparent", "new").score(request, DEADLINE);
+            node.client.score(request, DEADLINE);
             check(node.traceParents, List.of("new", "new"));
             node.client.withHeader("Authorization", "mine");
             throw new AssertionError("the header was accepted");
@@ -63,29 +60,28 @@ final class Retries {
         report(List.of(Status.UNAVAILABLE, results("DUPLICATE", "BILLED")), "DUPLICATE+", "BILLED+");
         // A node that has come back in another cluster does nothing, wherever the client meets it.
         String ours = "a".repeat(32);
-        List<Object> scores = Collections.nCopies(12, ScoreResponse.getDefaultInstance());
-        try (Prepared wrong = new Prepared("b".repeat(32), scores);
-                Prepared second = new Prepared(ours, scores);
-                Prepared third = new Prepared(ours, scores)) {
+        List<Object> claims = Collections.nCopies(12, ClaimResponse.getDefaultInstance());
+        try (Prepared wrong = new Prepared("b".repeat(32), claims);
+                Prepared second = new Prepared(ours, claims);
+                Prepared third = new Prepared(ours, claims)) {
             List<Prepared> nodes = List.of(wrong, second, third);
             List<String> addresses = nodes.stream().map(node -> node.address).collect(Collectors.toList());
             try (Client client = Client.connectPlain(addresses)) {
                 for (int i = 0; i < 12; i++) {
-                    client.score(ScoreRequest.newBuilder().setSlots(1).build(), DEADLINE);
+                    client.claim(ClaimRequest.getDefaultInstance(), DEADLINE);
                 }
             }
-            check(wrong.scores, List.of());
+            check(wrong.claims, List.of());
             // Calls and health checks share one connection.
             check(List.of(second.connections.size(), third.connections.size()), List.of(1, 1));
             // Nothing was done twice, and no placement was given up.
-            List<Integer> done = nodes.stream().flatMap(node -> node.slots().stream()).collect(Collectors.toList());
-            check(done, Collections.nCopies(12, 1));
+            check(nodes.stream().mapToInt(node -> node.claims.size()).sum(), 12);
             // Without a majority, the client uses neither cluster.
             try (Client client = Client.connectPlain(addresses.subList(0, 2))) {
                 client.score(ScoreRequest.getDefaultInstance(), Duration.ofSeconds(3));
                 throw new AssertionError("a node was asked");
             } catch (StatusRuntimeException e) {
-                check(nodes.stream().mapToInt(node -> node.scores.size()).sum(), 12);
+                check(nodes.stream().mapToInt(node -> node.scores.size()).sum(), 0);
             }
         }
         // Addresses without a port are told at once.

@@ -2,14 +2,27 @@ package andante.client;
 
 import andante.v1.ScoreRequest;
 import java.nio.charset.StandardCharsets;
+import java.util.HashMap;
 import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
 import java.util.Set;
 
 /** Turns any candidates into a list that a node accepts. */
 final class Candidates {
     /** The most candidates that a node accepts. */
     static final int MAX = 500;
+    /** The highest relevance with which a track can be promoted. */
+    static final double RELEVANCE_MAX = 1_000_000;
     private static final int TRACK_ID_BYTES_MAX = 64;
+
+    /**
+     * A request that a node accepts.
+     *
+     * @param request the request, which may have placeholders
+     * @param replaced the invalid id that each placeholder stands for
+     */
+    record Sendable(ScoreRequest request, Map<String, String> replaced) {}
 
     private Candidates() {}
 
@@ -18,38 +31,41 @@ final class Candidates {
         return text != null && !text.isEmpty() && text.getBytes(StandardCharsets.UTF_8).length <= TRACK_ID_BYTES_MAX;
     }
 
-    /** Returns whether a node would refuse or misplace this candidate. */
-    static boolean isFaulty(String trackId, double relevance) {
-        return relevance > Ranking.RELEVANCE_MAX || !isTrackId(trackId);
-    }
-
     /** Returns the id that a node gets in place of a faulty candidate's. */
     static String placeholder(int position) {
         return "(faulty candidate " + position + ")";
     }
 
+    /** Ranks the candidates of a request by their relevance alone. */
+    static Ranking ranked(ScoreRequest request) {
+        return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of());
+    }
+
     /**
-     * Keeps the 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace. The
-     * placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
-     *
-     * @param organic the ranking of the request's candidates without offers
+     * Keeps the 500 most relevant candidates, with a placeholder for each id that a node would refuse. The placeholder
+     * keeps the candidate's rank, so that the node finds the same slate as the ranker.
      */
-    static ScoreRequest sendable(ScoreRequest request, Ranking organic) {
+    static Sendable sendable(ScoreRequest request) {
         ScoreRequest.Builder sent = request.toBuilder().clearSkippedTrackIds();
         if (request.getTrackIdsCount() > MAX) {
             sent.clearTrackIds().clearRelevances();
-            organic.top(MAX).forEach(track -> sent.addTrackIds(track.trackId()).addRelevances(track.relevance()));
+            for (Ranking.Track track : ranked(request).best(MAX)) {
+                sent.addTrackIds(track.trackId()).addRelevances(track.relevance());
+            }
         }
         Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
+        Map<String, String> replaced = new HashMap<>();
         for (int i = 0; i < sent.getTrackIdsCount(); i++) {
-            if (isFaulty(sent.getTrackIds(i), sent.getRelevances(i))) {
+            String trackId = sent.getTrackIds(i);
+            if (!isTrackId(trackId)) {
                 sent.setTrackIds(i, placeholder(i));
-                sent.setRelevances(i, Math.min(sent.getRelevances(i), Ranking.RELEVANCE_MAX));
-            } else if (skipped.remove(sent.getTrackIds(i))) {
-                sent.addSkippedTrackIds(sent.getTrackIds(i));
+                replaced.put(placeholder(i), trackId);
+            } else if (skipped.remove(trackId)) {
+                sent.addSkippedTrackIds(trackId);
             }
         }
         sent.setSlateLength(Math.min(request.getSlateLength(), MAX));
-        return sent.setOrganicDepth(Math.min(request.getOrganicDepth(), MAX)).build();
+        sent.setOrganicDepth(Math.min(request.getOrganicDepth(), MAX));
+        return new Sendable(sent.build(), replaced);
     }
 }

@@ -1,5 +1,6 @@
 package andante.client;
 
+import andante.v1.BuildSlateResponse;
 import andante.v1.ClaimRequest;
 import andante.v1.ClaimResponse;
 import andante.v1.ClaimResult;
@@ -16,6 +17,7 @@ import andante.v1.ScoreRequest;
 import andante.v1.ScoreResponse;
 import andante.v1.ScoreServiceGrpc;
 import andante.v1.ServerServiceGrpc;
+import andante.v1.SlateTrack;
 import com.google.protobuf.ByteString;
 import io.grpc.Channel;
 import io.grpc.ChannelCredentials;
@@ -74,8 +76,6 @@ public final class Client implements AutoCloseable {
     static final int EVENTS_MAX = 1_000;
     /** The deadline of a flush. Any later, the patient reports have ended their wait by themselves. */
     private static final long FLUSH_MS = 500;
-    /** The size of a slate that needs every candidate. */
-    private static final int ALL_TRACKS = Integer.MAX_VALUE;
     /** The deadline of the call that finds out why no node is reachable. That call normally fails at once. */
     private static final long PROBE_MS = 10;
     /**
@@ -253,13 +253,10 @@ public final class Client implements AutoCloseable {
      * no promotion, and {@link Slate#error()} says why. While the cluster is down, calls return at once.
      * Pass {@link HoldOut#NONE} to hold out nobody.
      *
-     * <p>The client uses {@link #slate(RankRequest, int, HoldOut)} instead if the node is too old, the request has a
-     * cutoff or an invalid track id, or the slate is longer than 500 tracks. Relevances above 1,000,000 pin their
-     * tracks, and need that method only if the pins outnumber the slate, a pinned track is listed twice, or another
-     * relevance is above 50,000.
+     * <p>A relevance above 1,000,000 keeps its track at the top of the slate. A request with a cutoff is refused.
      */
     public Slate buildSlate(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
-        return SlateCall.sorted(this, request, size, holdOut, deadline).run();
+        return new SlateCall(this, new SortedSlate(request.toScoreRequest(), size), holdOut, deadline).run();
     }
 
     /** Calls {@link #buildSlateAsync(RankRequest, int, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
@@ -269,7 +266,7 @@ public final class Client implements AutoCloseable {
 
     /** Like {@link #buildSlate(RankRequest, int, HoldOut, Duration)}, but does not block. */
     public CompletableFuture<Slate> buildSlateAsync(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
-        return SlateCall.sorted(this, request, size, holdOut, deadline).start();
+        return new SlateCall(this, new SortedSlate(request.toScoreRequest(), size), holdOut, deadline).start();
     }
 
     /** Calls {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
@@ -282,12 +279,12 @@ public final class Client implements AutoCloseable {
      * is one of the further candidates, and takes the position of the least relevant track. No other track moves. The
      * {@code pinned} tracks of the slate are never displaced, and neither is one with an invalid id or relevance.
      *
-     * <p>If the call fails or the node is older than 0.8.0, you get your slate unchanged, and {@link Slate#error()}
-     * says why. The request's cutoff is not used.
+     * <p>If the call fails, you get your slate unchanged, and {@link Slate#error()} says why. The request's cutoff is
+     * not used.
      */
     public Slate buildOwnSlate(
             RankRequest request, int size, Collection<String> pinned, HoldOut holdOut, Duration deadline) {
-        return SlateCall.own(this, request, size, pinned, holdOut, deadline).run();
+        return new SlateCall(this, new OwnSlate(request.toScoreRequest(), size, pinned), holdOut, deadline).run();
     }
 
     /** Like {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut)}, but does not block. */
@@ -299,84 +296,7 @@ public final class Client implements AutoCloseable {
     /** Like {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut, Duration)}, but does not block. */
     public CompletableFuture<Slate> buildOwnSlateAsync(
             RankRequest request, int size, Collection<String> pinned, HoldOut holdOut, Duration deadline) {
-        return SlateCall.own(this, request, size, pinned, holdOut, deadline).start();
-    }
-
-    /** Calls {@link #slate(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
-    public Slate slate(RankRequest request, int size, HoldOut holdOut) {
-        return slate(request, size, holdOut, SCORE_DEADLINE, CLAIM_DEADLINE);
-    }
-
-    /**
-     * Requests offers, claims those that move a track into a slate of this size, and returns that slate. If a call
-     * fails or is refused, the slate has no promotion, and {@link Slate#error()} says why. While the cluster is down,
-     * calls return at once.
-     *
-     * <p>For a listener in {@code holdOut}, the same offers are claimed as hold-outs, and the slate has no lifts. Pass
-     * {@link HoldOut#NONE} to hold out nobody.
-     */
-    public Slate slate(RankRequest request, int size, HoldOut holdOut, Duration scoreDeadline, Duration claimDeadline) {
-        Ranking organic = request.withoutOffers();
-        try {
-            Promotion promotion = offerAndClaim(request, organic, size, holdOut, scoreDeadline, claimDeadline);
-            return Slate.of(promotion.shortlist().withClaims(promotion.claims()), size);
-        } catch (StatusRuntimeException e) {
-            return Slate.of(organic.shortlist(size, List.of()), size).withError(e);
-        }
-    }
-
-    /** Calls {@link #promote(RankRequest, int, HoldOut, Duration, Duration)} with the default deadlines. */
-    public Ranking promote(RankRequest request, int size, HoldOut holdOut) {
-        return promote(request, size, holdOut, SCORE_DEADLINE, CLAIM_DEADLINE);
-    }
-
-    /**
-     * Does the same as {@link #slate(RankRequest, int, HoldOut, Duration, Duration)}, but returns the whole ranking or
-     * throws the error. Serve {@link Ranking#top(int)} of the result, in which every lift is paid for. At most the
-     * cluster's promoted share of the slate is promoted.
-     *
-     * @throws StatusRuntimeException if either call fails. You can still serve {@link RankRequest#withoutOffers()}.
-     */
-    public Ranking promote(
-            RankRequest request, int size, HoldOut holdOut, Duration scoreDeadline, Duration claimDeadline) {
-        Ranking organic = request.withoutOffers();
-        Promotion promotion = offerAndClaim(request, organic, size, holdOut, scoreDeadline, claimDeadline);
-        return request.ranking(organic, promotion.offers(), ALL_TRACKS).withClaims(promotion.claims());
-    }
-
-    /** The offers for one slate, the ranking of the tracks that can be in it, and the results of its claims. */
-    private record Promotion(List<Offer> offers, Ranking shortlist, List<ClaimResult> claims) {}
-
-    private Promotion offerAndClaim(
-            RankRequest request, Ranking organic, int size, HoldOut holdOut, Duration scoreDeadline,
-            Duration claimDeadline) {
-        ScoreRequest sent = Candidates.sendable(request.toScoreRequest(), organic);
-        int length = Math.min(size, sent.getTrackIdsCount());
-        if (length <= 0) {
-            return new Promotion(List.of(), organic, List.of());
-        }
-        ScoreResponse reply = scoreUnlessDown(sent.toBuilder().setSlateLength(length).build(), scoreDeadline);
-        Ranking shortlist = request.ranking(organic, reply.getOffersList(), size);
-        ClaimOptions options = holdOut.claimOptions(sent.getListenerId())
-            .withSlateSize(Math.min(size, organic.tracks().size()))
-            .withPromotedRecently(sent.getPromotedRecently());
-        ClaimRequest.Builder claim = options.request(shortlist.movedInto(size));
-        if (sent.hasHistory()) {
-            claim.setHistory(sent.getHistory());
-        }
-        return new Promotion(reply.getOffersList(), shortlist, claimAny(claim, claimDeadline));
-    }
-
-    private ScoreResponse scoreUnlessDown(ScoreRequest request, Duration deadline) {
-        outage.check(this);
-        try {
-            ScoreResponse reply = score(request, deadline);
-            outage.recordAnswer();
-            return reply;
-        } catch (StatusRuntimeException e) {
-            outage.recordFailure(this, e, request, deadline, SCORE_DEADLINE);
-            throw e;
-        }
+        return new SlateCall(this, new OwnSlate(request.toScoreRequest(), size, pinned), holdOut, deadline).start();
     }
 
     /** Calls {@link #rank(RankRequest, Duration)} with {@link #SCORE_DEADLINE}. */
@@ -386,16 +306,19 @@ public final class Client implements AutoCloseable {
 
     /**
      * Requests offers and ranks the candidates by relevance × (1 + score). This reserves nothing, so it is safe to
-     * repeat. Claim the offers that you use with {@link #claimOffers(List)}. Without candidates, it makes no call.
+     * repeat. Claim the offers that you use with {@link #claimOffers(List)}. The request needs a
+     * {@link RankRequest#slateLength(int)}. Without candidates, it makes no call.
      *
      * @throws StatusRuntimeException if no node answers in time, or the request is refused. You can still serve
      *     {@link RankRequest#withoutOffers()}.
      */
     public Ranking rank(RankRequest request, Duration deadline) {
-        Ranking organic = request.withoutOffers();
-        ScoreRequest sent = Candidates.sendable(request.toScoreRequest(), organic);
-        List<Offer> offers = sent.getTrackIdsCount() == 0 ? List.of() : score(sent, deadline).getOffersList();
-        return request.ranking(organic, offers, ALL_TRACKS);
+        ScoreRequest given = request.toScoreRequest();
+        if (given.getTrackIdsCount() == 0) {
+            return request.withoutOffers();
+        }
+        ScoreResponse reply = score(Candidates.sendable(given).request(), deadline);
+        return Ranking.of(given.getTrackIdsList(), given.getRelevancesList(), reply.getOffersList());
     }
 
     /** Calls {@link #claimOffers(List, ClaimOptions)} for an ordinary claim. */
@@ -438,33 +361,20 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Returns scores for the candidates, and either offers or at most {@code slots} placements.
+     * Sends a request for offers that you have built yourself. It needs {@code offers} and a slate length.
      *
-     * <p>If the reply to a request with slots is lost, the node may already have handed out tokens. The client
-     * therefore retries without slots. The result then has no placements, and every score is 0, because nobody would
-     * pay for a lift. Any other request is retried as it is.
-     *
-     * <p>With slots and a slate length, the result always has a slate, even if the node is too old to build one.
-     *
-     * @throws StatusRuntimeException if no node answers in time, or the request is refused. The code is
-     *     FAILED_PRECONDITION if the node is too old for offers or packed lists.
+     * @throws StatusRuntimeException if no node answers in time, or the request is refused
      */
     public ScoreResponse score(ScoreRequest request, Duration deadline) {
         Time left = new Time(deadline);
-        ScoreRequest asked = request;
         while (true) {
             try {
-                ScoreResponse reply = scoreStub(left).score(asked);
-                Refusals.rejectPreview(asked, reply);
+                ScoreResponse reply = scoreStub(left).score(request);
                 logInvalidCandidates(reply.getInvalidCandidates());
-                boolean keptSlots = asked.getSlots() == request.getSlots();
-                return withSlate(request, keptSlots ? reply : withoutLifts(request, reply));
+                return reply;
             } catch (StatusRuntimeException e) {
                 if (!REPEATED.contains(e.getStatus().getCode()) || !left.pause()) {
-                    throw explained(Refusals.explainScore(request, e));
-                }
-                if (!Refusals.wasNotStarted(e)) {
-                    asked = request.toBuilder().setSlots(0).build();
+                    throw explained(e);
                 }
             }
         }
@@ -497,7 +407,7 @@ public final class Client implements AutoCloseable {
                 return scoreStub(left).claim(request);
             } catch (StatusRuntimeException e) {
                 if (!Refusals.wasNotStarted(e) || !left.pause()) {
-                    throw explained(Refusals.explainMethod(e, "claims"));
+                    throw explained(e);
                 }
             }
         }
@@ -533,10 +443,7 @@ public final class Client implements AutoCloseable {
         return callItemized(new Itemized.Report(patient), events, deadline);
     }
 
-    /**
-     * Asks all nodes to apply the patient reports that they hold. It does not wait or retry, and ignores all errors.
-     * Older nodes hold no reports, and refuse the call.
-     */
+    /** Asks all nodes to apply the patient reports that they hold. It does not wait or retry, and ignores errors. */
     void endWaits() {
         List<Channel> nodes = health.channels();
         // The caller may be serving a gRPC call of its own, whose cancellation must not cancel the flush.
@@ -549,13 +456,20 @@ public final class Client implements AutoCloseable {
         });
     }
 
-    /** Reports placements as not used. It does not wait or retry, because their tokens expire in any case. */
-    void release(List<Placement> placements) {
-        if (placements.isEmpty()) {
+    /** Reports a reply's placements as not used. It does not wait or retry, because they expire in any case. */
+    void release(BuildSlateResponse reply) {
+        ReportRequest.Builder request = ReportRequest.newBuilder();
+        for (SlateTrack track : reply.getTracksList()) {
+            if (track.hasPlacement()) {
+                request.addEvents(Events.notUsed(track.getPlacement().getToken()));
+            }
+        }
+        for (Placement placement : reply.getHeldOutList()) {
+            request.addEvents(Events.notUsed(placement.getToken()));
+        }
+        if (request.getEventsCount() == 0) {
             return;
         }
-        ReportRequest.Builder request = ReportRequest.newBuilder();
-        placements.forEach(placement -> request.addEvents(Events.notUsed(placement.getToken())));
         // The caller's own gRPC call may end before this one.
         Context.current().fork().run(() -> {
             var unused = OutcomeServiceGrpc.newFutureStub(channel)
@@ -578,16 +492,12 @@ public final class Client implements AutoCloseable {
      * @param reason why the plays are reversed, in 1 to 200 bytes. The feed shows it.
      * @param deadline the deadline for each batch of 1,000 tokens
      * @throws StatusRuntimeException if the call is refused, for example because the access token lacks the role
-     *     {@code reversal}. The code is FAILED_PRECONDITION if the node is too old for reversals.
+     *     {@code reversal}
      */
     public List<ReversalResult> reverse(List<ByteString> tokens, String reason, Duration deadline) {
         Itemized.Reverse<ByteString> call =
             new Itemized.Reverse<>(batch -> ReverseRequest.newBuilder().addAllTokens(batch).setReason(reason).build());
-        try {
-            return callItemized(call, tokens, deadline);
-        } catch (StatusRuntimeException e) {
-            throw Refusals.explainMethod(e, "reversals");
-        }
+        return callItemized(call, tokens, deadline);
     }
 
     /** Calls {@link #reverseById(List, String, Duration)} with {@link #REPORT_DEADLINE}. */
@@ -602,11 +512,7 @@ public final class Client implements AutoCloseable {
     public List<ReversalResult> reverseById(List<String> placementIds, String reason, Duration deadline) {
         Itemized.Reverse<String> call = new Itemized.Reverse<>(
             batch -> ReverseRequest.newBuilder().addAllPlacementIds(batch).setReason(reason).build());
-        try {
-            return callItemized(call, placementIds, deadline);
-        } catch (StatusRuntimeException e) {
-            throw Refusals.explainIds(e);
-        }
+        return callItemized(call, placementIds, deadline);
     }
 
     /**
@@ -637,20 +543,6 @@ public final class Client implements AutoCloseable {
     /** The stub waits for a ready node instead of failing, so a request that was never sent does not count as lost. */
     private ScoreServiceGrpc.ScoreServiceBlockingStub scoreStub(Time left) {
         return ScoreServiceGrpc.newBlockingStub(channel).withWaitForReady().withDeadline(left.until);
-    }
-
-    private static ScoreResponse withSlate(ScoreRequest request, ScoreResponse reply) {
-        if (request.getSlots() == 0 || request.getSlateLength() == 0 || reply.getSlateCount() > 0) {
-            return reply;
-        }
-        return reply.toBuilder().addAllSlate(Slate.withSlots(request, reply.getPlacementsList())).build();
-    }
-
-    /** Turns a preview into the reply that a request gets if no campaign promotes its candidates. */
-    private static ScoreResponse withoutLifts(ScoreRequest request, ScoreResponse preview) {
-        ScoreResponse.Builder reply = preview.toBuilder().clearScores().clearDecisions();
-        request.getCandidatesList().forEach(candidate -> reply.addScoresBuilder().setTrackId(candidate.getTrackId()));
-        return reply.build();
     }
 
     private <I, R> List<R> callItemized(Itemized<I, R> call, List<I> items, Duration deadline) {

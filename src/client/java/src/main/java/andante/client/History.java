@@ -13,6 +13,7 @@ import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 
 /**
  * One listener's latest 2,000 promotions of the last seven days, and their latest 500 skips. Store it with the
@@ -22,8 +23,11 @@ import java.util.Map;
  * @param promotions the promoted tracks and hold-outs, oldest first
  * @param recentFromMs earlier promotions count only for the frequency caps of their campaigns
  * @param skippedMs the time of the latest skip of each track
+ * @param promotedMs the times of promotions without a campaign, which the class {@code ListenerHistory} of version
+ *     0.8.0 has stored. They count only toward {@link #promotedRecently()}.
  */
-public record History(List<Promotion> promotions, long recentFromMs, Map<String, Long> skippedMs) {
+public record History(
+        List<Promotion> promotions, long recentFromMs, Map<String, Long> skippedMs, List<Long> promotedMs) {
     /** The history of a new listener. */
     public static final History EMPTY = new History(List.of(), 0, Map.of());
 
@@ -31,6 +35,8 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
     private static final long WINDOW_MS = 7 * 86_400_000L;
     /** This many promotions make a request about 150 kB larger at most. */
     private static final int PROMOTIONS_MAX = 2_000;
+    /** A request takes no more skips. */
+    private static final int SKIPS_MAX = 500;
     private static final int CAMPAIGN_BYTES_MAX = 63;
     /** The times that a node accepts, from 1973 on. A time in seconds or microseconds is outside this range. */
     private static final long PLAUSIBLE_FROM_MS = 100_000_000_000L;
@@ -57,12 +63,22 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
     /**
      * Copies the latest entries.
      *
-     * @throws IllegalArgumentException if a skip is invalid or a part is missing
+     * @throws IllegalArgumentException if a skip or a time is invalid, or a part is missing
      */
     public History {
-        if (promotions == null || skippedMs == null) {
-            throw invalid("it needs promotions and skippedMs. A stored ListenerHistory has no campaigns");
+        if (skippedMs == null || (promotions == null && promotedMs == null)) {
+            throw invalid("it needs promotions and skippedMs");
         }
+        // A JSON mapper passes null for the list that the stored text does not have.
+        promotions = Objects.requireNonNullElse(promotions, List.of());
+        promotedMs = Objects.requireNonNullElse(promotedMs, List.of());
+        for (Long timeMs : promotedMs) {
+            if (timeMs == null) {
+                throw invalid("a promotion needs a time");
+            }
+            checkTime(timeMs);
+        }
+        promotedMs = List.copyOf(promotedMs);
         skippedMs.forEach((trackId, timeMs) -> {
             if (!Candidates.isTrackId(trackId) || timeMs == null) {
                 throw invalid("the skip of \"" + trackId + "\" needs the id of a track and a time");
@@ -73,12 +89,19 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
             .sorted(Comparator.comparingLong(Promotion::timeMs))
             .skip(Math.max(0, promotions.size() - PROMOTIONS_MAX))
             .toList();
-        skippedMs = ListenerHistory.latestSkips(skippedMs);
+        skippedMs = latestSkips(skippedMs);
+    }
+
+    /** Creates a history in which every promotion has a campaign. */
+    public History(List<Promotion> promotions, long recentFromMs, Map<String, Long> skippedMs) {
+        this(promotions, recentFromMs, skippedMs, null);
     }
 
     /** Returns the number of promoted tracks and hold-outs that count toward the cluster's {@code listener_cap}. */
     public int promotedRecently() {
-        return (int) promotions.stream().filter(promotion -> promotion.timeMs() >= recentFromMs).count();
+        long withCampaign = promotions.stream().filter(promotion -> promotion.timeMs() >= recentFromMs).count();
+        long withoutCampaign = promotedMs.stream().filter(timeMs -> timeMs >= recentFromMs).count();
+        return (int) (withCampaign + withoutCampaign);
     }
 
     /** Returns the skipped tracks that have not been forgotten. */
@@ -107,7 +130,8 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
         for (Placement placement : slate.issued()) {
             kept.add(new Promotion(placement.getCampaign(), nowMs, hash(placement.getToken())));
         }
-        return new History(kept, recentFromMs, skippedMs);
+        List<Long> keptMs = promotedMs.stream().filter(timeMs -> timeMs >= nowMs - WINDOW_MS).toList();
+        return new History(kept, recentFromMs, skippedMs, keptMs);
     }
 
     /**
@@ -120,7 +144,7 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
         }
         int tokenHash = hash(token);
         List<Promotion> kept = promotions.stream().filter(promotion -> promotion.tokenHash() != tokenHash).toList();
-        return new History(kept, recentFromMs, skippedMs);
+        return new History(kept, recentFromMs, skippedMs, promotedMs);
     }
 
     /**
@@ -135,7 +159,7 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
         }
         Map<String, Long> skips = new HashMap<>(skippedMs);
         skips.merge(trackId, now.toEpochMilli(), Math::max);
-        return new History(promotions, recentFromMs, skips);
+        return new History(promotions, recentFromMs, skips, promotedMs);
     }
 
     /**
@@ -145,7 +169,17 @@ public record History(List<Promotion> promotions, long recentFromMs, Map<String,
     public History forgetting(Instant promotionsBefore, Instant skipsBefore) {
         Map<String, Long> skips = new HashMap<>(skippedMs);
         skips.values().removeIf(timeMs -> timeMs < skipsBefore.toEpochMilli());
-        return new History(promotions, promotionsBefore.toEpochMilli(), skips);
+        return new History(promotions, promotionsBefore.toEpochMilli(), skips, promotedMs);
+    }
+
+    /** Copies as many of the latest skips as a request takes. */
+    private static Map<String, Long> latestSkips(Map<String, Long> skippedMs) {
+        Map<String, Long> latest = new HashMap<>();
+        skippedMs.entrySet().stream()
+            .sorted(Map.Entry.<String, Long>comparingByValue().thenComparing(Map.Entry.comparingByKey()))
+            .skip(Math.max(0, skippedMs.size() - SKIPS_MAX))
+            .forEach(skip -> latest.put(skip.getKey(), skip.getValue()));
+        return Map.copyOf(latest);
     }
 
     /** Whether a token counts for lift. {@code src/campaign/token.rs} has the layout. */

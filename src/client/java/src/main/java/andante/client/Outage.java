@@ -1,9 +1,7 @@
 package andante.client;
 
 import andante.v1.BuildSlateRequest;
-import andante.v1.ScoreRequest;
 import andante.v1.SlateServiceGrpc;
-import com.google.protobuf.Message;
 import io.grpc.Context;
 import io.grpc.Deadline;
 import io.grpc.Status;
@@ -24,15 +22,6 @@ import java.util.concurrent.atomic.AtomicReference;
 final class Outage {
     /** The pause between two rounds of probes. It bounds the load on a cluster that is recovering. */
     private static final long PROBE_PAUSE_MS = 250;
-    /** A dry run takes the same path through a node as a real request, but does not count as traffic. */
-    private static final ScoreRequest PROBE = ScoreRequest.newBuilder()
-        .setListenerId("probe")
-        .setSurface("probe")
-        .setMarket("ZZ")
-        .addTrackIds("a")
-        .addRelevances(1)
-        .setDryRun(true)
-        .build();
     /** No valid request is larger. */
     private static final int ORDINARY_BYTES_MAX = 128 << 10;
 
@@ -72,7 +61,7 @@ final class Outage {
 
     /** Notes a call without an answer, and starts the probes. They get at least the call's default deadline. */
     synchronized void recordFailure(
-            Client caller, StatusRuntimeException error, Message request, Duration deadline, Duration byDefault) {
+            Client caller, StatusRuntimeException error, BuildSlateRequest request, Duration deadline) {
         if (!Client.REPEATED.contains(error.getStatus().getCode())) {
             return;
         }
@@ -81,8 +70,9 @@ final class Outage {
         }
         boolean isSmall = request.getSerializedSize() <= ORDINARY_BYTES_MAX;
         if (!isProbing) {
-            Duration probeDeadline = Collections.max(List.of(deadline, byDefault));
-            BuildSlateRequest slate = request instanceof BuildSlateRequest failed && isSmall ? slateProbe(failed) : null;
+            Duration probeDeadline = Collections.max(List.of(deadline, Client.CLAIM_DEADLINE));
+            // The surface or the market may be what makes a request huge.
+            BuildSlateRequest slate = isSmall ? probe(request.getSurface(), request.getMarket()) : probe("probe", "ZZ");
             Thread thread = new Thread(() -> probeUntilAnswered(slate, probeDeadline), "andante-probe");
             thread.setDaemon(true);
             thread.start();
@@ -102,12 +92,12 @@ final class Outage {
             || Thread.currentThread().isInterrupted();
     }
 
-    /** Returns the smallest slate of a request's surface and market. It has no room for a promoted track. */
-    private static BuildSlateRequest slateProbe(BuildSlateRequest failed) {
+    /** Returns the smallest slate of a surface and market. It has no room for a promoted track. */
+    private static BuildSlateRequest probe(String surface, String market) {
         return BuildSlateRequest.newBuilder()
             .setListenerId("probe")
-            .setSurface(failed.getSurface())
-            .setMarket(failed.getMarket())
+            .setSurface(surface)
+            .setMarket(market)
             .addTrackIds("a")
             .addRelevances(1)
             .setSlateLength(1)
@@ -137,26 +127,12 @@ final class Outage {
         }
     }
 
-    /**
-     * Probes with the method that has failed, because a node that reaches no shard refuses only slates, and a proxy may
-     * pass only one of the methods. {@code slate} is null unless a slate has failed.
-     */
     private static boolean isAnswered(Client client, BuildSlateRequest slate, Duration deadline) {
-        if (slate != null) {
-            try {
-                SlateServiceGrpc.newBlockingStub(client.channel())
-                    .withWaitForReady()
-                    .withDeadlineAfter(deadline.toMillis(), TimeUnit.MILLISECONDS)
-                    .buildSlate(slate);
-                return true;
-            } catch (StatusRuntimeException e) {
-                if (e.getStatus().getCode() != Status.Code.UNIMPLEMENTED) {
-                    return !Client.REPEATED.contains(e.getStatus().getCode());
-                }
-            }
-        }
         try {
-            client.score(PROBE, deadline);
+            SlateServiceGrpc.newBlockingStub(client.channel())
+                .withWaitForReady()
+                .withDeadlineAfter(deadline.toMillis(), TimeUnit.MILLISECONDS)
+                .buildSlate(slate);
             return true;
         } catch (StatusRuntimeException e) {
             // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.

@@ -10,11 +10,12 @@ import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 
 /** A ranker's finished slate, which is the first candidates of its request. Nothing here sorts it or calls a node. */
-final class OwnSlate {
+final class OwnSlate implements SlateCall.Kind {
     private final ScoreRequest given;
     private final int length;
     private final List<String> pinned;
@@ -29,7 +30,8 @@ final class OwnSlate {
      * Returns the request, or nothing if the slate is empty or too long. The whole slate comes first, with a pinned
      * placeholder for each invalid id. The most relevant of the further candidates that can be promoted fill the rest.
      */
-    Optional<BuildSlateRequest> request(HoldOut holdOut) {
+    @Override
+    public Optional<BuildSlateRequest> request(HoldOut holdOut) {
         if (length == 0 || length > Candidates.MAX) {
             return Optional.empty();
         }
@@ -56,7 +58,8 @@ final class OwnSlate {
         List<Integer> positions = new ArrayList<>();
         for (int i = length; i < given.getTrackIdsCount(); i++) {
             String trackId = given.getTrackIds(i);
-            boolean isValid = given.getRelevances(i) >= 0 && !Candidates.isFaulty(trackId, given.getRelevances(i));
+            double relevance = given.getRelevances(i);
+            boolean isValid = relevance >= 0 && relevance <= Candidates.RELEVANCE_MAX && Candidates.isTrackId(trackId);
             if (isValid && !inSlate.contains(trackId)) {
                 positions.add(i);
             }
@@ -69,29 +72,31 @@ final class OwnSlate {
         return positions.subList(0, room);
     }
 
-    /** Returns the result for a slate that has no request. */
-    Slate unsent() {
+    @Override
+    public Slate unsent() {
         if (length == 0) {
-            return unchanged();
+            return withoutPromotion();
         }
         String problem = "an own slate may have at most " + Candidates.MAX + " tracks, but has " + length;
         StatusRuntimeException error = Status.INVALID_ARGUMENT.withDescription(problem).asRuntimeException();
-        return unchanged().withError(error);
+        return withoutPromotion().withError(error);
     }
 
-    Slate unchanged() {
+    @Override
+    public Slate withoutPromotion() {
         List<Ranking.Track> tracks = new ArrayList<>();
         for (int i = 0; i < length; i++) {
             tracks.add(
                 new Ranking.Track(i, given.getTrackIds(i), given.getRelevances(i), Optional.empty(), Optional.empty()));
         }
-        return new Slate(List.copyOf(tracks), List.of(), List.of(), 0, Optional.empty());
+        return Slate.withoutPromotion(tracks);
     }
 
     /** The reply has placeholders for faulty tracks, so only the promoted ones are taken from it. */
-    Slate promoted(BuildSlateResponse reply) {
-        Slate built = SlateMessages.slate(given, reply, true);
-        List<Ranking.Track> tracks = new ArrayList<>(unchanged().tracks());
+    @Override
+    public Slate promoted(BuildSlateResponse reply) {
+        Slate built = SlateMessages.slate(given, reply, Map.of(), true);
+        List<Ranking.Track> tracks = new ArrayList<>(withoutPromotion().tracks());
         for (int i = 0; i < Math.min(length, built.tracks().size()); i++) {
             if (built.tracks().get(i).placement().isPresent()) {
                 tracks.set(i, built.tracks().get(i));

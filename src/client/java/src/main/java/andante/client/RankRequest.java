@@ -1,12 +1,9 @@
 package andante.client;
 
-import andante.v1.Offer;
 import andante.v1.ScoreRequest;
 import java.util.Collection;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Objects;
-import java.util.Set;
 
 /** A listener and the tracks that the caller is considering. It is not thread-safe. */
 public final class RankRequest {
@@ -14,11 +11,6 @@ public final class RankRequest {
     /** The request has the skipped tracks of both these lists, whichever was set first. */
     private List<String> givenSkips = List.of();
     private List<String> historySkips = List.of();
-
-    /** Copies a request that has been built. */
-    RankRequest(ScoreRequest built) {
-        request = built.toBuilder();
-    }
 
     /**
      * Creates a request without candidates.
@@ -42,13 +34,13 @@ public final class RankRequest {
         return this;
     }
 
-    /** Sets the number of tracks that you will play or show. A method with a size sends that instead. */
+    /** Sets the number of tracks that you will play or show. {@link Client#rank(RankRequest)} needs it. */
     public RankRequest slateLength(int length) {
         request.setSlateLength(count("slateLength", length));
         return this;
     }
 
-    /** If you have rules of your own, sets the lowest relevance in the slate that they build without promotion. */
+    /** For offers, sets the lowest relevance in the slate that your own rules build without promotion. */
     public RankRequest cutoff(double relevance) {
         request.setCutoff(relevance);
         return this;
@@ -73,20 +65,13 @@ public final class RankRequest {
     }
 
     /**
-     * Sends the listener's promotions with the request and with its claim, so that any node can apply the frequency
-     * caps. The history also sets {@link #promotedRecently(int)}, and adds to {@link #skippedTrackIds(Collection)}.
+     * Sends the listener's promotions with the request, so that any node can apply the frequency caps. The history also
+     * sets {@link #promotedRecently(int)}, and adds to {@link #skippedTrackIds(Collection)}.
      */
     public RankRequest history(History history) {
         request.setHistory(history.toMessage());
         historySkips = history.skippedTrackIds();
         return promotedRecently(history.promotedRecently()).mergeSkips();
-    }
-
-    /** Takes the number of recent promotions and the skipped tracks from a history without campaigns. */
-    public RankRequest history(ListenerHistory history) {
-        request.clearHistory();
-        historySkips = List.of();
-        return promotedRecently(history.promotedRecently()).skippedTrackIds(history.skippedTrackIds());
     }
 
     private RankRequest mergeSkips() {
@@ -115,16 +100,6 @@ public final class RankRequest {
     /** Returns the ranking by relevance alone. Serve it if {@link Client#rank(RankRequest)} fails. */
     public Ranking withoutOffers() {
         return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of());
-    }
-
-    /** Applies offers to the result of {@link #withoutOffers()}, and keeps what a slate of this size needs. */
-    Ranking ranking(Ranking organic, List<Offer> offers, int size) {
-        // A node before feature level 5 also makes offers for skipped tracks and within the organic depth.
-        Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
-        List<Offer> allowed =
-            offers.stream().filter(o -> o.getProtects() || !skipped.contains(o.getTrackId())).toList();
-        int depth = request.getOrganicDepth();
-        return organic.shortlist(Math.max(size, depth), allowed).withoutLiftsWithin(depth);
     }
 
     /** Returns the request for offers with packed lists. Pass it to {@code score} to get the whole reply. */

@@ -1,19 +1,16 @@
 package andante.client;
 
-import andante.v1.ScoreRequest;
-import andante.v1.ScoreResponse;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.InvalidProtocolBufferException;
 import com.google.protobuf.UnknownFieldSet;
 import io.grpc.Metadata;
-import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import java.util.List;
 import java.util.Set;
 import java.util.stream.Stream;
 
 /**
- * Tells from a node's answer whether the node did any work, and whether it is too old for a call.
+ * Tells from a node's answer whether the node did any work.
  *
  * <p>The details of an error are messages of {@code google.rpc}. This class reads them by their field numbers, because
  * not every distribution of gRPC includes their generated classes.
@@ -31,49 +28,6 @@ final class Refusals {
         return error.getCause() instanceof Home.OtherCluster
             || error.getCause() instanceof Tokens.Replaced
             || reasons(error).anyMatch(NOT_STARTED::contains);
-    }
-
-    /** Refuses the preview that an older node sends in place of offers, because nobody would pay for its lifts. */
-    static void rejectPreview(ScoreRequest request, ScoreResponse reply) {
-        if (request.getOffers()
-                && reply.getOffersCount() == 0
-                && reply.getScoresList().stream().anyMatch(score -> score.getScore() > 0)) {
-            throw tooOld("offers", null);
-        }
-    }
-
-    /** Replaces an older node's complaint that a request with packed lists has no candidates. */
-    static StatusRuntimeException explainScore(ScoreRequest request, StatusRuntimeException error) {
-        int packed = request.getCandidatesCount() == 0 ? request.getTrackIdsCount() : 0;
-        if (packed > 0 && packed <= Candidates.MAX && blames(error, "candidates")) {
-            return tooOld(request.getOffers() ? "offers" : "packed lists", error);
-        }
-        return error;
-    }
-
-    /** Replaces an older node's answer that it lacks the method of a feature. */
-    static StatusRuntimeException explainMethod(StatusRuntimeException error, String feature) {
-        return reasons(error).anyMatch("NO_SUCH_METHOD"::equals) ? tooOld(feature, error) : error;
-    }
-
-    /** Replaces an older node's complaint that a reversal with placement ids has no tokens. */
-    static StatusRuntimeException explainIds(StatusRuntimeException error) {
-        String feature = "reversals by placement id";
-        return blames(error, "tokens") ? tooOld(feature, error) : explainMethod(error, feature);
-    }
-
-    /** BadRequest.field_violations is field 1, and so is FieldViolation.field. */
-    private static boolean blames(StatusRuntimeException error, String name) {
-        return details(error, "google.rpc.BadRequest")
-            .flatMap(bad -> field(bad, 1).stream())
-            .anyMatch(violation -> text(violation, 1).equals(name));
-    }
-
-    /** Returns the error for a node that lacks a feature. The cause may be null. */
-    static StatusRuntimeException tooOld(String feature, Throwable cause) {
-        String text =
-            "the node runs an older version of Andante, which does not support " + feature + ". Upgrade every node";
-        return Status.FAILED_PRECONDITION.withDescription(text).withCause(cause).asRuntimeException();
     }
 
     /** ErrorInfo has the reason in field 1 and the domain in field 2. */

@@ -1,8 +1,6 @@
 package andante.client;
 
-import andante.v1.Offer;
 import andante.v1.Placement;
-import andante.v1.ScoreRequest;
 import io.grpc.StatusRuntimeException;
 import java.util.ArrayList;
 import java.util.List;
@@ -24,9 +22,8 @@ public record Slate(
         List<Placement> heldOut,
         double listenerCost,
         Optional<StatusRuntimeException> error) {
-    /** Returns the slate of this size. Call {@link Ranking#withClaims(List)} first. */
-    public static Slate of(Ranking ranking, int size) {
-        return ranking.slate(size);
+    static Slate withoutPromotion(List<Ranking.Track> tracks) {
+        return new Slate(List.copyOf(tracks), List.of(), List.of(), 0, Optional.empty());
     }
 
     /** Returns the placements of the promoted tracks, without hold-outs. */
@@ -43,24 +40,5 @@ public record Slate(
 
     Slate withError(StatusRuntimeException cause) {
         return new Slate(tracks, displaced, heldOut, listenerCost, Optional.of(cause));
-    }
-
-    /** Finishes the slate of a request with slots. It has all placements, and then the most relevant other tracks. */
-    static List<String> withSlots(ScoreRequest request, List<Placement> placements) {
-        List<String> trackIds = new ArrayList<>(request.getTrackIdsList());
-        List<Double> relevances = new ArrayList<>(request.getRelevancesList());
-        request.getCandidatesList().forEach(candidate -> {
-            trackIds.add(candidate.getTrackId());
-            relevances.add(candidate.getRelevance());
-        });
-        relevances.replaceAll(Ranking::clamped);
-        List<Offer> offers = placements.stream()
-            .map(placed -> Offer.newBuilder().setTrackId(placed.getTrackId()).setScore(placed.getScore()).build())
-            .toList();
-        return Ranking.of(trackIds, relevances, offers)
-            .slateWith(Math.max(request.getSlateLength(), placements.size()), track -> track.offer().isPresent())
-            .stream()
-            .map(Ranking.Track::trackId)
-            .toList();
     }
 }

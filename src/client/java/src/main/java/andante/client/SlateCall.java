@@ -2,73 +2,52 @@ package andante.client;
 
 import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
-import andante.v1.ScoreRequest;
 import andante.v1.SlateServiceGrpc;
 import io.grpc.Context;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import io.grpc.stub.StreamObserver;
 import java.time.Duration;
-import java.util.Collection;
-import java.util.List;
 import java.util.Optional;
-import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Executor;
-import java.util.concurrent.RejectedExecutionException;
-import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 
 /** One call for a finished slate, with its attempts. Only the reply that is played can bill, so any may be repeated. */
 final class SlateCall {
-    private static final int FALLBACK_THREADS = 32;
-    private static final int FALLBACKS_WAITING = 1_024;
-    /** Runs the asynchronous slates that need offers and claims. Its threads start only when they are needed. */
-    private static final Executor FALLBACKS = new ThreadPoolExecutor(
-        FALLBACK_THREADS, FALLBACK_THREADS, 0, TimeUnit.SECONDS, new ArrayBlockingQueue<>(FALLBACKS_WAITING), task -> {
-            Thread thread = new Thread(task, "andante-slates");
-            thread.setDaemon(true);
-            return thread;
-        });
+    /** What differs between a sorted slate and a ranker's own one. */
+    interface Kind {
+        /** Returns the request, or nothing if no node can build this slate. */
+        Optional<BuildSlateRequest> request(HoldOut holdOut);
+
+        /** Returns the result for a slate that has no request. */
+        Slate unsent();
+
+        /** Returns the slate in the ranker's own order. */
+        Slate withoutPromotion();
+
+        /** Returns the slate that a node has built. */
+        Slate promoted(BuildSlateResponse reply);
+    }
 
     private final Client client;
-    private final ScoreRequest given;
-    private final int size;
-    private final HoldOut holdOut;
+    private final Kind kind;
     private final Duration deadline;
     private final Time left;
-    /** It is present if the slate must keep the ranker's order, which rules out offers and claims. */
-    private final Optional<OwnSlate> own;
     private final Optional<BuildSlateRequest> request;
     private final CompletableFuture<Slate> result = new CompletableFuture<>();
 
-    private SlateCall(
-            Client client, ScoreRequest given, int size, Optional<OwnSlate> own, HoldOut holdOut, Duration deadline) {
+    SlateCall(Client client, Kind kind, HoldOut holdOut, Duration deadline) {
         this.client = client;
-        this.given = given;
-        this.own = own;
-        this.size = size;
-        this.holdOut = holdOut;
+        this.kind = kind;
         this.deadline = deadline;
         left = new Time(deadline);
-        request = own.isPresent() ? own.get().request(holdOut) : SlateMessages.request(given, size, holdOut);
-    }
-
-    static SlateCall sorted(Client client, RankRequest request, int size, HoldOut holdOut, Duration deadline) {
-        return new SlateCall(client, request.toScoreRequest(), size, Optional.empty(), holdOut, deadline);
-    }
-
-    static SlateCall own(
-            Client client, RankRequest request, int size, Collection<String> pinned, HoldOut holdOut,
-            Duration deadline) {
-        ScoreRequest given = request.toScoreRequest();
-        return new SlateCall(client, given, size, Optional.of(new OwnSlate(given, size, pinned)), holdOut, deadline);
+        request = kind.request(holdOut);
     }
 
     /** Makes the call on this thread. */
     Slate run() {
         if (request.isEmpty()) {
-            return own.isPresent() ? own.get().unsent() : withOffers();
+            return kind.unsent();
         }
         try {
             client.outage.check(client);
@@ -78,7 +57,7 @@ final class SlateCall {
         try {
             return answered(repeat(request.get()));
         } catch (StatusRuntimeException e) {
-            return needsOffers(e) ? withOffers() : failed(e);
+            return failed(e);
         }
     }
 
@@ -99,12 +78,12 @@ final class SlateCall {
 
     /** Makes the call without blocking this thread. */
     CompletableFuture<Slate> start() {
-        if (request.isEmpty() && own.isPresent()) {
-            return CompletableFuture.completedFuture(own.get().unsent());
+        if (request.isEmpty()) {
+            return CompletableFuture.completedFuture(kind.unsent());
         }
         try {
             client.outage.check(client);
-            request.ifPresentOrElse(this::attempt, this::startWithOffers);
+            attempt(request.get());
         } catch (StatusRuntimeException e) {
             result.complete(withoutPromotion(e));
         }
@@ -144,29 +123,9 @@ final class SlateCall {
         if (pauseMs >= 0) {
             Runnable again = Context.current().wrap(() -> attempt(sent));
             CompletableFuture.delayedExecutor(pauseMs, TimeUnit.MILLISECONDS, Runnable::run).execute(again);
-        } else if (needsOffers(error)) {
-            startWithOffers();
         } else {
             result.complete(failed(error));
         }
-    }
-
-    private boolean needsOffers(StatusRuntimeException error) {
-        return own.isEmpty() && error.getStatus().getCode() == Status.Code.UNIMPLEMENTED;
-    }
-
-    private void startWithOffers() {
-        try {
-            result.completeAsync(this::withOffers, Context.current().fixedContextExecutor(FALLBACKS));
-        } catch (RejectedExecutionException e) {
-            Status status = Status.RESOURCE_EXHAUSTED.withDescription("too many slates wait for offers and claims");
-            result.complete(withoutPromotion(status.asRuntimeException()));
-        }
-    }
-
-    private Slate withOffers() {
-        Duration half = Duration.ofNanos(left.until.timeRemaining(TimeUnit.NANOSECONDS) / 2);
-        return client.slate(new RankRequest(given), size, holdOut, half, half);
     }
 
     /** A call that its own caller has cancelled is not repeated. */
@@ -179,28 +138,21 @@ final class SlateCall {
     private Slate answered(BuildSlateResponse reply) {
         client.outage.recordAnswer();
         client.logInvalidCandidates(reply.getInvalidCandidates());
-        if (own.isPresent() && reply.getKeptOwnSlate()) {
-            return own.get().promoted(reply);
+        if (request.orElseThrow().getOwnSlate() && !reply.getKeptOwnSlate()) {
+            client.release(reply);
+            String problem = "the node has not kept the order of the slate. Upgrade every node to 0.8.0 or later";
+            return withoutPromotion(Status.FAILED_PRECONDITION.withDescription(problem).asRuntimeException());
         }
-        Slate sorted = SlateMessages.slate(given, reply, given.getTrackIdsCount() > Candidates.MAX);
-        if (own.isEmpty()) {
-            return Pins.restore(given, sorted);
-        }
-        client.release(sorted.issued());
-        return withoutPromotion(Refusals.tooOld("own slates", null));
+        return kind.promoted(reply);
     }
 
     private Slate failed(StatusRuntimeException last) {
-        StatusRuntimeException error =
-            client.explained(own.isPresent() ? Refusals.explainMethod(last, "own slates") : last);
-        client.outage.recordFailure(client, error, request.orElseThrow(), deadline, Client.CLAIM_DEADLINE);
+        StatusRuntimeException error = client.explained(last);
+        client.outage.recordFailure(client, error, request.orElseThrow(), deadline);
         return withoutPromotion(error);
     }
 
     private Slate withoutPromotion(StatusRuntimeException error) {
-        if (own.isPresent()) {
-            return own.get().unchanged().withError(error);
-        }
-        return Slate.of(new RankRequest(given).withoutOffers().shortlist(size, List.of()), size).withError(error);
+        return kind.withoutPromotion().withError(error);
     }
 }

@@ -8,6 +8,7 @@ import andante.v1.ScoreRequest;
 import andante.v1.SlateTrack;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.Function;
@@ -15,25 +16,6 @@ import java.util.function.Function;
 /** Writes the request of BuildSlate and reads its reply. */
 final class SlateMessages {
     private SlateMessages() {}
-
-    /** Returns the request, or nothing if the slate needs offers and claims. */
-    static Optional<BuildSlateRequest> request(ScoreRequest given, int size, HoldOut holdOut) {
-        int length = Math.min(size, given.getTrackIdsCount());
-        if (length <= 0 || length > Candidates.MAX || given.getCutoff() != 0) {
-            return Optional.empty();
-        }
-        if (!given.getTrackIdsList().stream().allMatch(Candidates::isTrackId)) {
-            return Optional.empty();
-        }
-        boolean hasPins = Pins.count(given) > 0;
-        if (hasPins && !Pins.stayFirst(given, length)) {
-            return Optional.empty();
-        }
-        ScoreRequest sent = hasPins || given.getTrackIdsCount() > Candidates.MAX
-            ? Candidates.sendable(given, new RankRequest(given).withoutOffers())
-            : given;
-        return Optional.of(message(sent, length, holdOut).build());
-    }
 
     /** Returns the request for a slate of this length from candidates that a node accepts. */
     static BuildSlateRequest.Builder message(ScoreRequest sent, int length, HoldOut holdOut) {
@@ -61,16 +43,24 @@ final class SlateMessages {
         return request;
     }
 
-    /** With {@code isTrimmed}, the node did not get all candidates, so its positions are not those of the request. */
-    static Slate slate(ScoreRequest given, BuildSlateResponse reply, boolean isTrimmed) {
-        Function<SlateTrack, Ranking.Track> ranked = track -> ranked(given, track, isTrimmed);
+    /**
+     * Reads a reply.
+     *
+     * @param replaced the invalid id that each placeholder stands for
+     * @param isTrimmed whether the node did not get all candidates, so that its positions are not those of the request
+     */
+    static Slate slate(ScoreRequest given, BuildSlateResponse reply, Map<String, String> replaced, boolean isTrimmed) {
+        Function<SlateTrack, Ranking.Track> ranked = track -> {
+            String trackId = replaced.getOrDefault(track.getTrackId(), track.getTrackId());
+            int candidate = isTrimmed ? given.getTrackIdsList().indexOf(trackId) : track.getCandidate();
+            return ranked(candidate, trackId, track);
+        };
         List<Ranking.Track> tracks = reply.getTracksList().stream().map(ranked).toList();
         List<Ranking.Track> displaced = reply.getDisplacedList().stream().map(ranked).toList();
         return new Slate(tracks, displaced, reply.getHeldOutList(), reply.getListenerCost(), Optional.empty());
     }
 
-    private static Ranking.Track ranked(ScoreRequest given, SlateTrack track, boolean isTrimmed) {
-        int candidate = isTrimmed ? given.getTrackIdsList().indexOf(track.getTrackId()) : track.getCandidate();
+    private static Ranking.Track ranked(int candidate, String trackId, SlateTrack track) {
         Optional<Placement> placement = track.hasPlacement() ? Optional.of(track.getPlacement()) : Optional.empty();
         Optional<Offer> offer = placement.map(placed -> Offer.newBuilder()
             .setCandidate(track.getCandidate())
@@ -81,6 +71,6 @@ final class SlateMessages {
             .setPriceMicros(placed.getPriceMicros())
             .setOptIn(track.getOptIn())
             .build());
-        return new Ranking.Track(candidate, track.getTrackId(), track.getRelevance(), offer, placement);
+        return new Ranking.Track(candidate, trackId, track.getRelevance(), offer, placement);
     }
 }
