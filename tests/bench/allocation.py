@@ -2,7 +2,7 @@
 
   alone  Three nodes serve a recommender under a limit of 1 %. A quarter of the artists opt in, and later as many again.
   paid   They serve each request on two surfaces with the same paid campaigns. Only one of them has opt-ins.
-  cpu    Two single nodes get the same number of offers. One has 10,000 tracks opted in, and the other a million.
+  cpu    Two single nodes get the same number of slates. One has 10,000 tracks opted in, and the other a million.
 
 The first two modes need `--listens`, such as the file `user_artists.dat` of the Last.fm data for HetRec 2011. Its items
 stand for tracks, and five of similar popularity make an artist.
@@ -33,7 +33,8 @@ from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
 
 from andante import AsyncClient, AsyncOutcomeBatcher, Slate, last_report, not_used
-from andante.v1.score_pb2 import ScoreRequest
+from andante.v1.score_pb2 import BuildSlateRequest
+from andante.v1.score_pb2_grpc import SlateServiceStub
 
 LIMIT = 0.01
 # The default limit on the displaced share, which applies together with that on listener cost.
@@ -119,18 +120,17 @@ class Service:
         """Plays a slate whose listener leaves after `heard` tracks."""
         columns = {f"t{item}": column for column, item in enumerate(requests.items[row].tolist())}
         relevances = zip(columns, requests.relevances[row].tolist(), strict=True)
-        slate = await self._clients[row % len(self._clients)].promote(
+        slate = await self._clients[row % len(self._clients)].build_slate(
             {track: relevance for track, relevance in relevances if track not in left_out},
             SLATE_LENGTH,
             listener_id=f"u{requests.listeners[row]}",
             surface=surface,
             market="SE",
             organic_depth=organic_depth,
-            score_deadline_s=5,
-            claim_deadline_s=5,
+            deadline_s=5,
         )
-        offered = sum(not offer.protects for offer in slate.offers)
-        self.counts.update(requests=1, failed=slate.error is not None, offers=offered, placed=len(slate.placements))
+        self.counts.update(requests=1, failed=slate.error is not None, placed=len(slate.placements))
+        self.counts.update(refused=len(slate.refused))
         for track, placement in slate.placements.items():
             is_streamed = requests.is_streamed(row, columns[track])
             report = last_report(placement, 180_000 if is_streamed else 5_000, skipped=not is_streamed)
@@ -281,34 +281,36 @@ async def serve(args: argparse.Namespace) -> None:
         await (alone if args.mode == "alone" else paid)(service, recommender, args)
     counts = service.counts
     show("failed requests", f"{counts['failed']} of {counts['requests']}", counts["failed"] <= counts["requests"] / 200)
-    show("offers that became placements", f"{counts['placed']} of {counts['offers']}")
+    show("promotions that got a token", f"{counts['placed']} of {counts['placed'] + counts['refused']}")
 
 
 async def cpu(args: argparse.Namespace) -> None:
     sizes, ports, chance = [10_000, args.tracks], [args.port, args.port + 3], random.Random(args.seed)
     # The opted-in candidates come right after the slate, so the limit lets ten of them in.
     relevances = [1 - 0.002 * rank for rank in range(CPU_CANDIDATES)]
-    template = ScoreRequest(listener_id="anna", surface="radio", market="SE", offers=True, slate_length=SLATE_LENGTH)
+    template = BuildSlateRequest(surface="radio", market="SE", slate_length=SLATE_LENGTH)
     template.relevances.extend(relevances[:SLATE_LENGTH] + relevances[SLATE_LENGTH + CPU_OPTED_IN :])
     template.relevances.extend(relevances[SLATE_LENGTH : SLATE_LENGTH + CPU_OPTED_IN])
     # The other candidates differ between requests too. Otherwise their part of the index would stay in the caches.
-    templates = [ScoreRequest() for _ in range(CPU_TEMPLATES)]
+    templates = [BuildSlateRequest() for _ in range(CPU_TEMPLATES)]
     for number, one in enumerate(templates):
         one.CopyFrom(template)
         one.track_ids.extend(f"other-{number:08}{other:08}" for other in range(CPU_CANDIDATES - CPU_OPTED_IN))
-    offers = [0, 0]
+    placements = [0, 0]
 
     def cpu_micros() -> NDArray:
         pages = [urlopen(f"http://127.0.0.1:{port + 1}/metrics").read().decode() for port in ports]
         return np.array([float(page.split("\nandante_process_cpu_micros_total ")[1].split()[0]) for page in pages])
 
-    async def score(_: int) -> None:
+    async def build(_: int) -> None:
         for node, client in enumerate(clients):
-            request = ScoreRequest()
+            request = BuildSlateRequest()
             request.CopyFrom(chance.choice(templates))
             request.track_ids.extend(f"track-{track:016}" for track in chance.sample(range(sizes[node]), CPU_OPTED_IN))
-            reply = await client.score(request, PATIENCE_S)
-            offers[node] += len(reply.offers)
+            # A returning listener would soon reach the frequency cap.
+            request.listener_id = f"listener-{chance.getrandbits(64)}"
+            reply = await client.call(lambda channel: SlateServiceStub(channel).BuildSlate, request, PATIENCE_S)
+            placements[node] += sum(track.HasField("placement") for track in reply.tracks)
 
     with ExitStack() as nodes:
         addresses = [nodes.enter_context(cluster(args.program, port, 1))[0] for port in ports]
@@ -322,15 +324,15 @@ async def cpu(args: argparse.Namespace) -> None:
                     await client.change_selection("add", artists, owner=f"label-{first}", deadline_s=PATIENCE_S)
             # The first round starts the actors, and they learn how often to step.
             for title in ["warming up", "measured"]:
-                before, offers[:] = cpu_micros(), [0, 0]
-                seconds = await each(args.requests * 4, score, args.rate)
+                before, placements[:] = cpu_micros(), [0, 0]
+                seconds = await each(args.requests * 4, build, args.rate)
                 micros, each_reply = (
                     (cpu_micros() - before) / (args.requests * 4),
-                    np.array(offers) / (args.requests * 4),
+                    np.array(placements) / (args.requests * 4),
                 )
                 show(f"{title}: requests a second on each node", f"{args.requests * 4 / seconds:.0f}")
-                show(f"{title}: offers in a reply", f"{each_reply[0]:.2f} and {each_reply[1]:.2f}")
-                show(f"{title}: CPU time of the node for each score", f"{micros[0]:.0f} and {micros[1]:.0f} us")
+                show(f"{title}: placements in a slate", f"{each_reply[0]:.2f} and {each_reply[1]:.2f}")
+                show(f"{title}: CPU time of the node for each slate", f"{micros[0]:.0f} and {micros[1]:.0f} us")
     show(f"{sizes[1]} tracks against {sizes[0]}", f"{micros[1] / micros[0]:.2f}", micros[1] <= 1.3 * micros[0])
 
 

@@ -24,12 +24,12 @@ from nodes import SCORE_DEADLINE_S, START_PATIENCE_S, cluster
 
 from andante import AsyncClient, TransientError, last_report, saved
 from andante.v1.outcome_pb2 import OutcomeEvent
-from andante.v1.score_pb2 import Candidate, ScoreRequest
 
 OWNERS = 20
 NEW_BELOW, SAVES_ABOVE = 100, 2_000
 REQUESTS_IN_FLIGHT = 16
-SLOTS = 20
+# By default, promotion may displace a quarter of a slate.
+ORGANIC_PER_PROMOTED = 5
 # The listens of each listener by track.
 Listens = dict[str, dict[str, int]]
 
@@ -48,11 +48,14 @@ def read_listens(path: Path, campaigns: int) -> tuple[list[str], Listens]:
 
 
 async def play(client: AsyncClient, listener: str, counts: dict[str, int]) -> None:
-    candidates = [Candidate(track_id=track, relevance=0.5) for track in counts]
-    slots = min(SLOTS, len(candidates))
-    request = ScoreRequest(listener_id=listener, surface="radio", market="SE", candidates=candidates, slots=slots)
+    organic = {f"organic-{number}": 1.0 for number in range(ORGANIC_PER_PROMOTED * len(counts))}
+    relevances = organic | dict.fromkeys(counts, 0.999)
+    who = {"listener_id": listener, "surface": "radio", "market": "SE"}
+    slate = await client.build_slate(relevances, len(organic), deadline_s=SCORE_DEADLINE_S, **who)
+    if slate.error:
+        raise slate.error
     events: list[OutcomeEvent] = []
-    for placement in (await client.score(request, SCORE_DEADLINE_S)).placements:
+    for placement in slate.placements.values():
         count = counts[placement.track_id]
         events.append(last_report(placement, 187_000, new_listener=count < NEW_BELOW))
         events += [saved(placement)] if count > SAVES_ABOVE else []

@@ -44,7 +44,8 @@ from andante.v1.forecast_pb2 import (
     PlannedOptIn,
 )
 from andante.v1.forecast_pb2_grpc import ForecastServiceStub
-from andante.v1.score_pb2 import ScoreRequest
+from andante.v1.score_pb2 import BuildSlateRequest
+from andante.v1.score_pb2_grpc import SlateServiceStub
 
 PRICE_MICROS = 20_000
 # The campaigns that run from the start, and those of each half of the sheet. All have popular tracks.
@@ -270,7 +271,7 @@ async def serve(args: argparse.Namespace) -> None:
             opt_in(run, quarter) if args.mode == "opt-in" else campaigns(run, tracks, chance),
         )
     counts = service.counts
-    show("offers that became placements", f"{counts['placed']} of {counts['offers']}")
+    show("promotions that got a token", f"{counts['placed']} of {counts['placed'] + counts['refused']}")
     show(
         "failed requests",
         f"{counts['failed']} of {counts['requests']}",
@@ -290,15 +291,14 @@ async def cpu(args: argparse.Namespace) -> None:
         pages = [urlopen(f"http://127.0.0.1:{port + 1}/metrics").read().decode() for port in ports]
         return np.array([float(page.split("\nandante_process_cpu_micros_total ")[1].split()[0]) for page in pages])
 
-    async def score(number: int) -> None:
+    async def build(number: int) -> None:
         others = np.searchsorted(popularity, chance.random(CPU_CANDIDATES - CPU_PROMOTED) * popularity[-1])
-        request = ScoreRequest(listener_id=f"u{number}", surface="radio", market="SE", offers=True)
-        request.slate_length = SLATE_LENGTH
+        request = BuildSlateRequest(listener_id=f"u{number}", surface="radio", market="SE", slate_length=SLATE_LENGTH)
         request.track_ids.extend([f"track-{track:016}" for track in others.tolist()] + promoted)
         # Every candidate is within reach of the highest boost, so none is left out of the counts.
         request.relevances.extend(chance.uniform(0.2, 1, CPU_CANDIDATES).tolist())
         for client in clients if number % 2 else clients[::-1]:
-            await client.score(request, PATIENCE_S)
+            await client.call(lambda channel: SlateServiceStub(channel).BuildSlate, request, PATIENCE_S)
 
     with ExitStack() as nodes:
         off = [] if args.baseline else ["--set=settings.forecast_rows=0"]
@@ -316,7 +316,7 @@ async def cpu(args: argparse.Namespace) -> None:
                     await run.book(specs)
             for title in ["first half", "second half"]:
                 before = cpu_micros()
-                seconds = await each(count, score, args.rate)
+                seconds = await each(count, build, args.rate)
                 micros = (cpu_micros() - before) / count
                 figure = f"{micros[0]:.0f} and {micros[1]:.0f} us at {count / seconds:.0f} requests a second"
                 show(f"{title}: CPU time of a score without and with the counts", figure)

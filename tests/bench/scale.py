@@ -15,6 +15,7 @@ import asyncio
 import subprocess
 import sys
 import time
+import uuid
 from collections import Counter, defaultdict
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -28,7 +29,6 @@ from nodes import BATCHES, cluster
 from scipy.optimize import nnls
 
 from andante import AsyncClient, AsyncOutcomeBatcher, History, last_report
-from andante.v1.score_pb2 import ScoreRequest
 
 RATE = 40
 CANDIDATES, PROMOTED_CANDIDATES, TRACKS_PER_CAMPAIGN, LISTENERS = 200, 20, 5, 2_000
@@ -185,13 +185,19 @@ async def book(client: AsyncClient, tracks: dict[str, list[str]], plays: int, **
 
 
 async def time_stops(clients: list[AsyncClient]) -> None:
-    """Measures the time from the call that pauses a campaign or blocks a track until no node scores it."""
+    """Measures the time from the call that pauses a campaign or blocks a track until no node promotes it."""
 
-    async def until_scored(track: str, is_scored: bool) -> None:
-        request = ScoreRequest(listener_id="probe", surface="probe", market="SE", track_ids=[track], relevances=[1])
+    async def is_promoted(client: AsyncClient, track: str) -> bool:
+        relevances = dict.fromkeys("abcde", 1.0) | {track: 0.999}
+        # A returning listener would soon reach the frequency cap.
+        who = {"listener_id": uuid.uuid4().hex, "surface": "probe", "market": "SE"}
+        slate = await client.build_slate(relevances, 5, deadline_s=5, **who)
+        assert not slate.error, slate.error
+        return bool(slate.placements)
 
+    async def until_promoted(track: str, is_wanted: bool) -> None:
         async def on_node(client: AsyncClient) -> None:
-            while any(score.score > 0 for score in (await client.score(request, 5)).scores) != is_scored:
+            while await is_promoted(client, track) != is_wanted:
                 await asyncio.sleep(0.005)
 
         await asyncio.wait_for(asyncio.gather(*map(on_node, clients)), 60)
@@ -202,10 +208,10 @@ async def time_stops(clients: list[AsyncClient]) -> None:
         await book(first, {name: [name] for name in names}, 10**7, end=timedelta(days=30))
         times_ms = []
         for name in names:
-            await until_scored(name, True)
+            await until_promoted(name, True)
             begun = time.monotonic()
             await stop(name)
-            await until_scored(name, False)
+            await until_promoted(name, False)
             times_ms.append(1_000 * (time.monotonic() - begun))
         print(f"  a {what} held on all nodes after {np.median(times_ms):.0f} ms, and at most {max(times_ms):.0f} ms")
 

@@ -26,12 +26,13 @@ from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 
-from andante import Client, TransientError
+from andante import Client, RefusedError, TransientError
 from andante.v1.outcome_pb2 import OUTCOME_KIND_STREAM, OUTCOME_STATUS_BILLED, OutcomeEvent
-from andante.v1.score_pb2 import ScoreRequest
 
 TRACKS = [f"track-{number}" for number in range(300)]
 PLAYS_PER_REQUEST = 50
+# By default, promotion may displace a quarter of a slate.
+ORGANIC = {f"organic-{number}": 1.0 for number in range(5 * PLAYS_PER_REQUEST)}
 SETTINGS = {
     "retry_window_ms": 5_000,
     "close_grace_ms": 0,
@@ -95,16 +96,13 @@ def cpu_s(pid: int) -> float:
 def play(client: Client, number: int) -> int:
     """Places tracks for a new listener, and reports them as streams. Returns how many were billed."""
     first = number * PLAYS_PER_REQUEST % len(TRACKS)
-    request = ScoreRequest(
-        listener_id=f"listener-{number}",
-        surface="radio",
-        market="SE",
-        track_ids=TRACKS[first : first + PLAYS_PER_REQUEST],
-        relevances=[1] * PLAYS_PER_REQUEST,
-        slots=PLAYS_PER_REQUEST,
-    )
+    relevances = ORGANIC | dict.fromkeys(TRACKS[first : first + PLAYS_PER_REQUEST], 0.999)
+    who = {"listener_id": f"listener-{number}", "surface": "radio", "market": "SE"}
+    slate = client.build_slate(relevances, len(ORGANIC), deadline_s=5, **who)
+    if isinstance(slate.error, RefusedError):
+        raise slate.error
+    placements = slate.placements.values()
     try:
-        placements = client.score(request, 5).placements
         events = [OutcomeEvent(token=one.token, kind=OUTCOME_KIND_STREAM, stream_ms=60_000) for one in placements]
         return sum(result.status == OUTCOME_STATUS_BILLED for result in client.report(events)) if events else 0
     except TransientError:

@@ -47,12 +47,12 @@ class Label(unittest.TestCase):
         andante("track", "import", file.name)
         andante("cluster", "settings", "--set=listener_cost_limit=0.2")
         andante("owner", "set-terms", "fjord", "--set=min-price=0.02", "--set=max-opt-in-tracks=10")
-        andante("owner", "set-credit", "fjord", "none")
+        andante("owner", "set-terms", "fjord", "--set=credit-limit=none")
         andante("campaign", "create", "rival", "--owner=other", "--track=ot-1", "--budget=5", "--price=1", "--end=+2d")
         cls.token = andante("access", "token", "create", "label", "--role=campaign", "--owner=fjord")["token"]
         candidates = "--candidate=a:1,b:0.9,c:0.8,fj-1:0.78,fj-2:0.75,ot-1:0.7"
         for listener in range(REQUESTS):
-            andante("score", f"--listener=l{listener}", "--market=SE", candidates, "--slate-length=3", "--build-slate")
+            andante("score", f"--listener=l{listener}", "--market=SE", candidates, "--slate-length=3")
         cls.browser = stack.enter_context(chromium())
         expect.set_options(timeout=PATIENCE_S * 1000)
 
@@ -122,9 +122,9 @@ class Label(unittest.TestCase):
         self.addCleanup(andante, "campaign", "end", "hit")
         deadline = time.monotonic() + PATIENCE_S
         score = ["score", "--listener=l", "--market=SE", "--candidate=a:1,fj-4:0.999", "--slate-length=1"]
-        while not (placement := andante(*score, "--build-slate")["tracks"][0]["placement"]):
+        while not (placement := andante(*score)["tracks"][0]["placement"]):
             self.assertLess(time.monotonic(), deadline)
-        andante("outcome", "--kind=stream", "--stream-ms=187000", "--last", f"{placement['token']}")
+        andante("outcome", "--kind=stream", "--length=187s", "--last", f"{placement['token']}")
         tab = self.log_in("/")
         tab.press("Last week")
         self.check(tab, "Best tracks", "Amount due")

@@ -13,7 +13,7 @@ NODES = os.environ["CONSOLE_NODES"].split(",")
 
 def andante(*words: str) -> Any:
     """Runs a command through the first node, and returns its JSON."""
-    options = ["--addr", NODES[0], "--json", f"--timeout-ms={PATIENCE_S}s"]
+    options = ["--addr", NODES[0], "--json", f"--timeout={PATIENCE_S}s"]
     done = subprocess.run([PROGRAM, *words, *options], capture_output=True, text=True)
     assert done.returncode == 0, f"{words}: {done.stdout} {done.stderr}"
     return json.loads(done.stdout.splitlines()[-1])

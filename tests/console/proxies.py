@@ -86,7 +86,7 @@ class Site:
     def andante(self, line: str) -> str:
         """Runs a command as the operator."""
         trust = ["--ca", str(self.ca)] if self.node_url.startswith("https") else []
-        command = [PROGRAM, *line.split(), *trust, "--addr", self.node_url, f"--timeout-ms={PATIENCE_S}s"]
+        command = [PROGRAM, *line.split(), *trust, "--addr", self.node_url, f"--timeout={PATIENCE_S}s"]
         done = subprocess.run(command, env={"ANDANTE_TOKEN": self.operator}, capture_output=True, text=True)
         assert done.returncode == 0, f"{line}: {done.stdout} {done.stderr}"
         return done.stdout

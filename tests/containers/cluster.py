@@ -35,9 +35,9 @@ def until_healthy(runtime: Runtime, nodes: list[Container]) -> str:
 def bill_a_play(runtime: Runtime, node: Container) -> None:
     money = f"--budget-micros 500000000 --price-micros {PRICE_MICROS}"
     node.andante(f"campaign create {CAMPAIGN} --owner northlight --track t --end +1h {money}")
-    score = "score --listener anna --market SE --candidate a:1,t:0.999 --slate-length 1 --build-slate"
+    score = "score --listener anna --market SE --candidate a:1,t:0.999 --slate-length 1"
     placement = runtime.until("a placement", lambda: ask(node, score).get("tracks", [{}])[0].get("placement"))
-    node.andante(f"outcome --kind stream --stream-ms 187000 --last -- {placement['token']}")
+    node.andante(f"outcome --kind stream --length 187s --last -- {placement['token']}")
 
 
 def assert_play_is_billed(runtime: Runtime, node: Container) -> None:
