@@ -7,7 +7,7 @@ import subprocess
 from image import REPOSITORY
 from runtime import Container, Runtime, fetch
 
-RULES = [str(REPOSITORY / "deploy/prometheus" / name) for name in ("recommended-alerts.yaml", "alerts.yaml")]
+RULES = [str(REPOSITORY / "deploy/prometheus/recommended-alerts.yaml")]
 # The scrapes are repeated for this long, which is enough for every alert about the present state.
 MINUTES = 31
 
@@ -38,7 +38,7 @@ def complaint(runtime: Runtime, values: dict[str, str]) -> str:
 
 
 def check(runtime: Runtime, jobs: dict[str, list[Container]]) -> None:
-    """Asserts that a healthy cluster fires no alert, and that it would fire one without its leaders."""
+    """Asserts that a healthy cluster fires no alert, and that it would fire one if a shard were unavailable."""
     if not shutil.which("promtool"):
         print("SKIPPED the alerts with real scrapes: promtool is missing")
         return
@@ -51,5 +51,5 @@ def check(runtime: Runtime, jobs: dict[str, list[Container]]) -> None:
         return None if said else values
 
     values = runtime.until("scrapes that fire no alert", quiet_scrapes)
-    leaderless = {name: "0" for name in values if name.startswith("andante_leading_shards{")}
-    assert "AndanteShardsLeaderless" in complaint(runtime, values | leaderless)
+    unavailable = {name: "1" for name in values if 'kind="shard_unavailable"' in name}
+    assert "AndanteClusterInDanger" in complaint(runtime, values | unavailable)
