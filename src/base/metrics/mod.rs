@@ -4,7 +4,6 @@
 //! otherwise. Labels have few values, all known beforehand, except for the ids of nodes and, bounded, surfaces and
 //! the feed's readers. No label names a campaign or an owner, because the metrics need no access token.
 
-mod exposition;
 mod histogram;
 mod peer;
 mod recent;

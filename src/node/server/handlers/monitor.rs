@@ -6,10 +6,7 @@ use std::sync::Arc;
 use axum::{
     Router,
     extract::State,
-    http::{
-        HeaderMap, StatusCode,
-        header::{ACCEPT, CONTENT_TYPE},
-    },
+    http::{StatusCode, header::CONTENT_TYPE},
     response::IntoResponse,
     routing::get,
 };
@@ -17,6 +14,8 @@ use tokio::time::Instant;
 
 use super::serve::WARM_UP_MAX;
 use crate::node::Node;
+
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 #[derive(Clone)]
 struct Served {
@@ -34,10 +33,8 @@ pub(super) fn routes(node: Arc<Node>) -> Router {
         .with_state(served)
 }
 
-async fn metrics(State(served): State<Served>, headers: HeaderMap) -> impl IntoResponse {
-    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
-    let (content_type, text) = served.node.metrics().exposition(accept);
-    ([(CONTENT_TYPE, content_type)], text)
+async fn metrics(State(served): State<Served>) -> impl IntoResponse {
+    ([(CONTENT_TYPE, OPEN_METRICS)], served.node.metrics().encode())
 }
 
 /// Whether clients may come: before, replies would lack what other nodes can answer for. It is for startup probes: once
