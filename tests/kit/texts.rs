@@ -29,6 +29,6 @@ pub fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("old Mac", pretty.replace('\n', "\r").into()),
         ("UTF-16, Excel and Notepad", utf16(&format!("\u{feff}{windows}"), u16::to_le_bytes)),
         ("UTF-16, big end first", utf16(&format!("\u{feff}{text}"), u16::to_be_bytes)),
-        ("UTF-16 without mark", utf16(text, u16::to_le_bytes)),
+        ("UTF-16 of iconv", utf16(&format!("\u{feff}{text}"), u16::to_le_bytes)),
     ]
 }

@@ -28,7 +28,7 @@ fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("byte-order mark, Windows", format!("\u{feff}{windows}").into()),
         ("UTF-16, \"Unicode text\" of Excel", utf16(&format!("\u{feff}{windows}"), u16::to_le_bytes)),
         ("UTF-16, big end first", utf16(&format!("\u{feff}{text}"), u16::to_be_bytes)),
-        ("UTF-16 without mark", utf16(text, u16::to_le_bytes)),
+        ("UTF-16 of iconv", utf16(&format!("\u{feff}{text}"), u16::to_le_bytes)),
         ("empty lines", format!("\n{}\n\n", text.replace('\n', "\n\n")).into()),
     ]
 }
@@ -116,7 +116,7 @@ fn a_table_that_may_mean_something_else_is_refused() {
         ),
         (LOG.into(), "t, line 1 is not a header: `0 70 0.002114 14`. For an iPinYou log, use --format"),
         (LOG.replace('\t', " ").into(), "t, line 1 is not a header: `0 70 0.002114 14`"),
-        (b"title,price_micros,pctr\nCaf\xe9,1,1\n".to_vec(), "t, line 2: the text is neither UTF-8 nor UTF-16"),
+        (b"title,price_micros,pctr\nCaf\xe9,1,1\n".to_vec(), "t, line 2: the text is not UTF-8"),
         (b"PK\x03\x04\x14\0\x06\0".to_vec(), "cannot read t: it is a workbook or an archive"),
     ];
     for (bytes, expected) in cases {

@@ -17,9 +17,19 @@ impl Desk {
 }
 
 #[test]
+fn a_plan_in_another_encoding_books_nothing_for_a_garbled_owner() {
+    let desk = Desk::new();
+    // This is "Wytwórnia Łąka" in Windows-1250, and "Wytwórnia £¹ka" in Windows-1252.
+    let plan = b"name;owner;tracks;end;budget;price\r\na;Wytw\xf3rnia \xa3\xb9ka;t-1;+9d;900,00;0,02\r\n";
+    let (code, said) = desk.import(plan, &[]);
+    assert!(code == Some(2) && said.contains("line 2: the text is not UTF-8. Save the file as UTF-8"), "{said}");
+    assert_eq!(desk.json("campaign list")["campaigns"], json!([]));
+}
+
+#[test]
 fn an_old_export_applies_only_its_edits_and_the_exit_code_says_whether_anything_changed() {
     let desk = Desk::new();
-    let plan = b"name;owner;tracks;end;budget;price\na;Sj\xf6bris;t-1;+9d;900,00 \x80;0,02\nb;o;t-2;+9d;800,00;0,02\n";
+    let plan = "name;owner;tracks;end;budget;price\na;Sjöbris;t-1;+9d;900,00 €;0,02\nb;o;t-2;+9d;800,00;0,02\n";
     desk.run("cluster settings --set currency=sek");
     let (code, said) = desk.import(plan, &[]);
     assert!(code == Some(2) && said.contains("amounts are in €, but the cluster's currency is SEK"), "{said}");

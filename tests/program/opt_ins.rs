@@ -13,7 +13,7 @@ fn a_file_is_opted_in_and_its_export_survives_a_restore_into_other_shards() {
     let file = desk.path("catalogue.csv");
     let backup = desk.path("backup");
     let set = format!("opt-in set {file} --owner north");
-    fs::write(&file, b"Track ID;Title;Artist\n007;One;Sj\xf6bris\nn-2;Two;=Sum\nn-3;Three;\n").expect("writes");
+    fs::write(&file, "Track ID;Title;Artist\n007;One;Sjöbris\nn-2;Two;=Sum\nn-3;Three;\n").expect("writes");
     desk.run("cluster settings --set listener_cost_limit=0");
     let (code, said) = desk.attempt(&set);
     assert!(code == Some(4) && said.contains("listener_cost_limit=0.01"), "{said}");

@@ -128,8 +128,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "src/data/ingest",
         &[
-            "error", "monitor", "metrics", "mapping", "entry", "read", "whole", "listing", "rotation", "state",
-            "reject", "batch", "send", "commit", "scan", "run",
+            "error", "monitor", "metrics", "mapping", "entry", "read", "whole", "listing", "state", "reject", "batch",
+            "send", "commit", "scan", "run",
         ],
     ),
     (

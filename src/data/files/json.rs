@@ -1,7 +1,7 @@
 //! JSON as people and programs write it: in any layout, with names and values as in the `.proto` files or in Protobuf's
 //! own JSON (`budgetMicros`, `"5000000"`, `BILLABLE_KIND_STREAM`).
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 mod document;
 mod schema;
@@ -43,5 +43,44 @@ impl std::error::Error for JsonError {}
 impl From<JsonError> for String {
     fn from(error: JsonError) -> Self {
         error.to_string()
+    }
+}
+
+/// Puts quotes around the words that Python and DuckDB write for numbers that JSON lacks.
+pub fn with_quoted_words(text: &str) -> Cow<'_, str> {
+    if !text.contains("NaN") && !text.contains("Infinity") {
+        return text.into();
+    }
+    let mut quoted = String::with_capacity(text.len());
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let mut rest = text;
+    while let Some(next) = rest.chars().next() {
+        let word = ["NaN", "Infinity", "-Infinity"].into_iter().find(|word| !is_in_string && rest.starts_with(word));
+        if let Some(word) = word {
+            quoted.extend(["\"", word, "\""]);
+            rest = &rest[word.len()..];
+            continue;
+        }
+        is_in_string ^= next == '"' && !is_escaped;
+        is_escaped = next == '\\' && !is_escaped;
+        quoted.push(next);
+        rest = &rest[next.len_utf8()..];
+    }
+    quoted.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn only_words_outside_strings_get_quotes(inner in r#"(NaN|-Infinity|é|\\\\|\\"| ){0,6}"#) {
+            let text = format!(r#"["{inner}", NaN, -Infinity]"#);
+            prop_assert_eq!(with_quoted_words(&text), format!(r#"["{inner}", "NaN", "-Infinity"]"#));
+        }
     }
 }

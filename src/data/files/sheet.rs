@@ -1,5 +1,4 @@
-//! Files as spreadsheets save them. Besides all that [`text`](crate::text) reads, these are Excel's workbooks and its
-//! plain CSV, which is in Windows-1252.
+//! Files as spreadsheets save them. These are Excel's workbooks, and all that [`text`](crate::text) reads.
 //!
 //! A child process reads each workbook, so the program must call [`run_if_child`] when it starts. A test binary does
 //! not do that, and gets an error for every workbook.
@@ -13,7 +12,6 @@ use std::{
     path::Path,
 };
 
-use encoding_rs::WINDOWS_1252;
 use serde::{Deserialize, Serialize};
 
 use self::child::{ChildError, Limits};
@@ -28,10 +26,6 @@ const PACKED_BYTES_MAX: u64 = 64 << 20;
 const UNPACKED_BYTES_MAX: u64 = 256 << 20;
 /// The first bytes of an `.xls` file, and of a workbook with a password.
 const COMPOUND_FILE: [u8; 4] = [0xd0, 0xcf, 0x11, 0xe0];
-/// The bytes to which Windows-1252 assigns no letter.
-const UNASSIGNED: [u8; 5] = [0x81, 0x8d, 0x8f, 0x90, 0x9d];
-/// This many bytes outside ASCII in a row suggest a Cyrillic or Asian encoding, so the text is not read as Windows-1252.
-const FOREIGN_RUN: usize = 4;
 
 /// The content of a file as text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,12 +125,7 @@ fn of_input(
         return Err(no_text("this is not a workbook, so it has no sheets to choose from".into()));
     }
     let bytes = lines(path, input, limits.text_bytes)?;
-    if str::from_utf8(&bytes).is_ok() || !is_windows_1252(&bytes) {
-        return text::text(bytes).map(Sheet::from).map_err(no_text);
-    }
-    let decoded = WINDOWS_1252.decode_without_bom_handling(&bytes).0.into_owned();
-    let note = "the file is not UTF-8, so it was read as Windows-1252, the encoding of Excel's plain CSV";
-    Ok(Sheet { note: Some(note.into()), ..text::text(decoded.into_bytes()).map_err(no_text)?.into() })
+    text::checked(bytes, 1).map(Sheet::from).map_err(no_text)
 }
 
 /// Reads the input. A table with an overlong line is refused at that line. JSON may have all its content in one line.
@@ -166,13 +155,6 @@ fn lines(path: &Path, input: Input<'_>, bytes_max: u64) -> Result<Vec<u8>, FileE
     }
 }
 
-/// Whether bytes that are not UTF-8 look like Western text. A file that is partly UTF-8 does not.
-fn is_windows_1252(bytes: &[u8]) -> bool {
-    !bytes.iter().any(|byte| UNASSIGNED.contains(byte))
-        && !bytes.windows(FOREIGN_RUN).any(|run| run.iter().all(|byte| !byte.is_ascii()))
-        && bytes.utf8_chunks().all(|chunk| chunk.valid().is_ascii())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,17 +166,20 @@ mod tests {
     }
 
     #[test]
-    fn western_text_is_read_with_a_note_and_other_encodings_are_refused() {
-        let sheet = read_bytes(b"name,owner\r\nc,Sj\xf6bris \x80\r\n").expect("it is Windows-1252");
-        assert_eq!(sheet.text, "name,owner\nc,Sjöbris €\n");
-        assert!(sheet.note.is_some_and(|note| note.contains("Windows-1252")));
-        assert_eq!(read_bytes("name\nSjö\n".as_bytes()).map(|sheet| sheet.note), Ok(None));
-        // Windows-1251, Shift JIS, and two files with different encodings that were joined.
-        for bytes in
-            [&b"name\n\xcc\xe5\xeb\xee\xe4\xe8\xff\n"[..], b"name\n\x89\xb9\x8a\x79\x81\x40\n", b"Sj\xc3\xb6\nSj\xf6\n"]
-        {
-            let error = read_bytes(bytes).expect_err("the encoding is not known");
-            assert!(error.contains("line 2: the text is neither UTF-8 nor UTF-16"), "{error}");
+    fn no_encoding_is_guessed() {
+        let name = "name,owner\nc,Wytwórnia Łąka\n";
+        assert_eq!(read_bytes(name.as_bytes()), Ok(Sheet::from(name.to_owned())));
+        for (encoding, bytes) in [
+            ("Windows-1250", &b"name,owner\r\nc,Wytw\xf3rnia \xa3\xb9ka\r\n"[..]),
+            ("Windows-1251", b"name\n\xcc\xe5\xeb\xee\xe4\xe8\xff\n"),
+            ("Windows-1252", b"name,owner\r\nc,Sj\xf6bris \x80\r\n"),
+            ("Shift JIS", b"name\n\x89\xb9\x8a\x79\x81\x40\n"),
+            ("two joined files", b"Sj\xc3\xb6\nSj\xf6\n"),
+        ] {
+            let uploaded = decode(Path::new("the file"), bytes, 1_000, &Choice::default(), &|| false);
+            for error in [read_bytes(bytes).expect_err(encoding), uploaded.expect_err(encoding).to_string()] {
+                assert!(error.contains("line 2: the text is not UTF-8. Save the file as UTF-8"), "{error}");
+            }
         }
     }
 

@@ -14,7 +14,8 @@ use super::{
 mod cells;
 mod layout;
 
-pub use cells::{Cells, Quoting};
+pub use cells::Cells;
+use cells::Quoting;
 pub use layout::{blank_title, is_total, is_total_word};
 
 /// The most columns of a table. A spreadsheet has no more.
@@ -201,7 +202,7 @@ impl Table {
     fn row(&mut self, first_line: &str) -> Result<Row, TableError> {
         let line = self.line;
         let error = |detail: &str| TableError::Row { line, detail: detail.to_owned() };
-        let mut cells = Cells::new(self.separator, Quoting::Standard);
+        let mut cells = Cells::new(self.separator);
         let mut is_whole = match cells.add(first_line) {
             Ok(is_whole) => is_whole,
             Err(why) => {
@@ -222,7 +223,7 @@ impl Table {
 
     /// The fields of a line with backslashes before its quotes, or with tabs and no quoting.
     fn otherwise_quoted(&self, line: &str) -> Option<Vec<String>> {
-        let mut cells = Cells::new(self.separator, Quoting::Backslash);
+        let mut cells = Cells::with_quoting(self.separator, Quoting::Backslash);
         let escaped = (cells.add(line) == Ok(true)).then(|| cells.fields());
         let plain = (self.separator == '\t').then(|| line.split('\t').map(clean).collect());
         escaped.into_iter().chain(plain).find(|fields| fields.len() == self.header.len())

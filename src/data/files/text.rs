@@ -1,4 +1,6 @@
-//! Text, whatever its encoding and line ends.
+//! Text with any line ends. It is UTF-8, or UTF-16 with a byte-order mark.
+//!
+//! No other encoding is guessed, because a wrong guess would turn one owner's name into another.
 
 use std::{
     fs::File,
@@ -13,12 +15,16 @@ use crate::compressed::Compression;
 /// Longest line of a table or a trace, and longest row of a table: far above a campaign with the most tracks.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 
+/// The byte-order mark of UTF-8.
+pub const MARK: &[u8] = "\u{feff}".as_bytes();
 /// Workbooks of Excel and other programs are ZIP archives.
 pub(crate) const ZIP: [u8; 4] = *b"PK\x03\x04";
 /// Compressions that are not read, by the first bytes of their files.
 const COMPRESSED: [(&[u8], &str); 4] =
     [(b"BZh", "bzip2"), (b"\xfd7zX", "xz"), (b"\x04\x22\x4d\x18", "LZ4"), (b"\xff\x06\0\0", "Snappy")];
-const NO_TEXT: &str = "the text is neither UTF-8 nor UTF-16. Save the file as \"UTF-8\"";
+/// The message for a line in another encoding.
+pub const NOT_UTF8: &str = "the text is not UTF-8. Save the file as UTF-8, which Excel calls \"CSV UTF-8\"";
+const ZERO_BYTE: &str = "the file contains binary data, or UTF-16 without a byte-order mark. Save the file as UTF-8";
 
 /// Why a file gives no text.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +55,7 @@ pub enum FileError {
     },
 }
 
-/// The text of a file, or of standard input for `-`, whatever its encoding, decompressed if need be; line ends are `\n`.
+/// The text of a file, or of standard input for `-`, decompressed if need be; line ends are `\n`.
 /// `bytes_max` is the limit of the text as UTF-8.
 ///
 /// # Errors
@@ -62,7 +68,7 @@ pub fn read(path: &Path, bytes_max: u64) -> Result<String, FileError> {
     if bytes.len() as u64 > bytes_max {
         return Err(FileError::TooLarge { path: path.to_owned(), bytes_max });
     }
-    text(bytes).map_err(|detail| FileError::NoText { path: path.to_owned(), detail })
+    checked(bytes, 1).map_err(|detail| FileError::NoText { path: path.to_owned(), detail })
 }
 
 /// Opens a file, or standard input for `-`, and returns its first bytes with all of it. A file that is too large by its
@@ -76,22 +82,22 @@ pub(crate) fn open(path: &Path, bytes_max: u64) -> Result<(Vec<u8>, Input<'stati
     let size_bytes = file.metadata().map_err(unreadable)?.len();
     let (head, input) = peek(Box::new(file)).map_err(unreadable)?;
     // Text in UTF-16 takes up to twice as many bytes.
-    let is_wide = head.starts_with(&[0xff, 0xfe]) || head.starts_with(&[0xfe, 0xff]) || head.contains(&0);
-    if size_bytes > bytes_max.saturating_mul(if is_wide { 2 } else { 1 }) {
+    let size_bytes_max = if is_utf16(&head) { bytes_max.saturating_mul(2) } else { bytes_max };
+    if size_bytes > size_bytes_max {
         return Err(FileError::TooLarge { path: path.to_owned(), bytes_max });
     }
     Ok((head, input))
 }
 
-/// Text from bytes: UTF-8 and UTF-16, with or without a byte-order mark; line ends are `\n`.
+/// Like [`read`], for bytes in memory.
 ///
 /// # Errors
-/// It is neither: the line, and what to do.
+/// They are no text. The message names the line, and says what to do.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let mut utf8_bytes = Vec::new();
     let mut input = utf8(Box::new(bytes)).map_err(|e| e.to_string())?;
     input.read_to_end(&mut utf8_bytes).map_err(|e| e.to_string())?;
-    text(utf8_bytes)
+    checked(utf8_bytes, 1)
 }
 
 /// The same for a stream: its lines as UTF-8 with `\n`, decompressed if need be. [`next_line`] reads them.
@@ -117,7 +123,7 @@ pub fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
     if line.len() > LINE_BYTES_MAX {
         return Err(no_text(&format!("the line is longer than {LINE_BYTES_MAX} bytes")));
     }
-    String::from_utf8(line).map(Some).map_err(|_| no_text(NO_TEXT))
+    String::from_utf8(line).map(Some).map_err(|_| no_text(NOT_UTF8))
 }
 
 /// A stream of bytes.
@@ -129,26 +135,24 @@ fn no_text(why: &str) -> io::Error {
 
 /// The input as UTF-8 with `\n` at the ends of its lines. What is no text at all may still pass.
 pub(crate) fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
-    Ok(Box::new(LineEnds { input: decoded(input)?, after_return: false }))
-}
-
-/// Whether a file with these first bytes needs no decoding, so that a reader can begin anywhere in it.
-pub fn is_plain(head: &[u8]) -> bool {
-    let packed = [&ZIP[..]].into_iter().chain(COMPRESSED.map(|(start, _)| start));
-    let mut other = packed.chain([&[0xff, 0xfe][..], &[0xfe, 0xff]]);
-    !other.any(|start| head.starts_with(start)) && Compression::of(head).is_none() && missing_mark(head).is_empty()
-}
-
-/// Some programs leave the mark of UTF-16 out. Data begins with an ASCII character: its zero shows the bytes' order.
-fn missing_mark(head: &[u8]) -> &'static [u8] {
-    match *head {
-        [0, low, ..] if low != 0 => &[0xfe, 0xff],
-        [low, 0, ..] if low != 0 => &[0xff, 0xfe],
-        _ => &[],
+    let (head, mut input) = peek(decoded(input)?)?;
+    if head.starts_with(MARK) {
+        input.read_exact(&mut [0; MARK.len()])?;
     }
+    Ok(Box::new(LineEnds { input, after_return: false }))
 }
 
-/// The input as UTF-8, decompressed if it is gzip or Zstandard. Its line ends stay as they are.
+/// Whether a text file with these first bytes needs no decoding, so that a reader can begin anywhere in it.
+pub fn is_plain(head: &[u8]) -> bool {
+    Compression::of(head).is_none() && !is_utf16(head)
+}
+
+fn is_utf16(head: &[u8]) -> bool {
+    matches!(head, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+}
+
+/// The input as UTF-8, decompressed if it is gzip or Zstandard. Its line ends stay as they are. An input that
+/// [is plain](is_plain) also keeps its byte-order mark, so that offsets in the text are offsets in the file.
 ///
 /// # Errors
 /// The input can't be read. If it is an archive or has another compression, the kind is `InvalidData`.
@@ -160,12 +164,13 @@ pub fn decoded(input: Input<'_>) -> io::Result<Input<'_>> {
     if let Some((_, name)) = COMPRESSED.iter().find(|(start, _)| head.starts_with(start)) {
         return Err(no_text(&format!("it is compressed with {name}. Decompress it, or use gzip or Zstandard")));
     }
-    if let Some(compression) = Compression::of(&head) {
-        input = compression.decode(input);
+    if is_plain(&head) {
+        return Ok(input);
     }
-    let (head, input) = peek(input)?;
-    let marked = missing_mark(&head).chain(input);
-    Ok(Box::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(marked)))
+    if let Some(compression) = Compression::of(&head) {
+        input = compression.decode(input)?;
+    }
+    Ok(Box::new(DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)))
 }
 
 /// The first four bytes of an input, and all of it.
@@ -178,12 +183,16 @@ pub fn peek(mut input: Input<'_>) -> io::Result<(Vec<u8>, Input<'_>)> {
     Ok((head.clone(), Box::new(Cursor::new(head).chain(input))))
 }
 
-pub(crate) fn text(bytes: Vec<u8>) -> Result<String, String> {
-    let line = |before: &[u8]| 1 + before.iter().filter(|byte| **byte == b'\n').count();
+/// Checks that decoded bytes, which begin on this line of their file, are text.
+///
+/// # Errors
+/// They are not. The message names the line, and says how to save the file.
+pub fn checked(bytes: Vec<u8>, first_line: u64) -> Result<String, String> {
+    let line = |before: &[u8]| first_line + before.iter().filter(|byte| **byte == b'\n').count() as u64;
     let text = String::from_utf8(bytes)
-        .map_err(|error| format!("line {}: {NO_TEXT}", line(&error.as_bytes()[..error.utf8_error().valid_up_to()])))?;
+        .map_err(|error| format!("line {}: {NOT_UTF8}", line(&error.as_bytes()[..error.utf8_error().valid_up_to()])))?;
     if let Some(at) = text.find('\0') {
-        return Err(format!("line {}: the file contains binary data, not text", line(&text.as_bytes()[..at])));
+        return Err(format!("line {}: {ZERO_BYTE}", line(&text.as_bytes()[..at])));
     }
     // Marks stay in the middle when files are joined.
     Ok(if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n") } else { text })
@@ -244,12 +253,12 @@ mod tests {
             marked.as_bytes().to_vec(),
             windows.as_bytes().to_vec(),
             text.replace('\n', "\r").into_bytes(),
-            utf16(text, u16::to_le_bytes),
-            utf16(text, u16::to_be_bytes),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
             utf16(&format!("\u{feff}{windows}"), u16::to_le_bytes),
             gzipped(text.as_bytes()),
+            [gzipped(b"name;"), gzipped(&text.as_bytes()[5..])].concat(),
+            zstd::encode_all(marked.as_bytes(), 1).expect("compresses"),
             gzipped(&utf16(&marked, u16::to_le_bytes)),
         ];
         for (i, bytes) in variants.into_iter().enumerate() {
@@ -273,13 +282,15 @@ mod tests {
 
     #[test]
     fn what_is_no_text_is_refused_with_the_cause() {
-        let cases: [(&[u8], &str); 6] = [
+        let cases: [(&[u8], &str); 8] = [
+            (&utf16("name\n", u16::to_le_bytes), "without a byte-order mark. Save the file as UTF-8"),
+            (&utf16("name\n", u16::to_be_bytes), "without a byte-order mark. Save the file as UTF-8"),
             (b"BZh91AY&SY", "compressed with bzip2"),
             (b"\x28\xb5\x2f\xfd\x04", "Zstandard data is cut off"),
-            (b"name\nCaf\xe9 Records", "line 2: the text is neither UTF-8 nor UTF-16"),
+            (b"name\nCaf\xe9 Records", "line 2: the text is not UTF-8. Save the file as UTF-8"),
             (b"PK\x03\x04\x14\x00", "Save the sheet as \"CSV UTF-8\""),
-            (b"\x7fELF\x00\x00", "binary data, not text"),
-            (b"\x1f\x8b\x08\x00rubbish, not gzipped", ""),
+            (b"\x7fELF\x00\x00", "line 1: the file contains binary data"),
+            (b"\x1f\x8b\x08\x00rubbish, not gzipped", "its gzip data is damaged"),
         ];
         for (bytes, cause) in cases {
             let error = decode(bytes).expect_err(cause);

@@ -68,6 +68,10 @@ pub(crate) struct Batcher {
     reports: u64,
     /// Why the first file was rejected.
     first_bad_file: Option<String>,
+    /// Where and why the first row was rejected.
+    first_bad_row: Option<String>,
+    /// Whether any row could be read and has had no token.
+    has_rows_without_token: bool,
     /// The rows since the last report.
     dry_rows: u64,
     /// The number of plays so far, while none has lasted a second.
@@ -86,6 +90,8 @@ impl Batcher {
             has_matched: false,
             reports: 0,
             first_bad_file: None,
+            first_bad_row: None,
+            has_rows_without_token: false,
             dry_rows: 0,
             short_plays: Some(0),
         }
@@ -116,11 +122,17 @@ impl Batcher {
                 rows.push((line, event));
             }
             Entry::Reversal(play) => self.batch.reversals.push((line, play)),
-            Entry::NoToken { .. } => self.batch.counts.count(Tally::NoToken),
+            Entry::NoToken { .. } => {
+                self.has_rows_without_token = true;
+                self.batch.counts.count(Tally::NoToken);
+            }
             Entry::Ignored => self.batch.counts.count(Tally::Ignored),
             Entry::Bad(bad) => {
                 // Only a row with a token has a wrong field.
                 self.has_matched |= bad.field.is_some();
+                if self.first_bad_row.is_none() {
+                    self.first_bad_row = Some(format!("{}, line {line}: {}", self.batch.file, bad.why));
+                }
                 self.reject_bytes += bad.text.len() + bad.why.len();
                 self.batch.counts.count(Tally::Bad);
                 self.batch.rejects.push(Reject::of_bad_row(line, *bad));
@@ -180,9 +192,15 @@ impl Batcher {
 
     /// Why no row matches, if that is so.
     pub(crate) fn mismatch(&self) -> Option<String> {
+        if self.has_matched || self.dry_rows == 0 {
+            return None;
+        }
+        // If no row could be read at all, the mapping is not the cause.
+        if !self.has_rows_without_token {
+            return self.first_bad_row.clone();
+        }
         let field = self.mapping.name(Part::Token);
-        (!self.has_matched && self.dry_rows > 0)
-            .then(|| format!("no row has a token in the field `{field}`. Name the token's field with --token-field"))
+        Some(format!("no row has a token in the field `{field}`. Name the token's field with --token-field"))
     }
 
     pub(crate) fn warn_of_dry_rows(&self) {

@@ -19,7 +19,6 @@ mod metrics;
 mod monitor;
 mod read;
 mod reject;
-mod rotation;
 mod run;
 mod scan;
 mod send;

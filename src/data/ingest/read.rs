@@ -1,4 +1,4 @@
-//! Reads the rows of a log in constant memory, whatever its format.
+//! Reads the rows of a log in bounded memory, whatever its format.
 
 mod arrow;
 pub(crate) mod content;
@@ -59,7 +59,7 @@ impl Position {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Start<'a> {
     pub(crate) position: Position,
-    /// The table's header at that position. At the start of a file, it applies only if the file has none.
+    /// The table's header at that position. It does not apply at the start of a file, which needs its own header.
     pub(crate) header: Option<&'a str>,
     pub(crate) ending: Ending,
 }
@@ -116,36 +116,31 @@ pub(crate) fn file(
     if head == PARQUET {
         return parquet::read(content, start.position.lines, mapping, sink);
     }
-    // A checksum follows its rows, and a damaged row must not bill.
-    let damaged_at = Compression::of(&head).and_then(|way| way.find_damage(Box::new(content.reader(0))));
-    let open = || decoded(Box::new(content.reader(0).take(damaged_at.unwrap_or(u64::MAX))));
-    let Start { position: from, header, ending } = start;
-    let ended = (|| {
-        if from.offset == 0 {
-            let mut lines = Lines::new(open()?, Position::start(mapping));
-            let layout = Layout::detect(&mut lines, start, mapping, Some(&mut *sink))?;
-            return rows(lines, layout, ending, sink);
-        }
-        let mut layout = match header.and_then(|header| Layout::of_header(header, mapping)) {
-            Some(layout) => layout,
-            None => Layout::detect(&mut Lines::new(open()?, Position::default()), start, mapping, None)?,
-        };
-        layout.restart();
-        let rest: Input<'_> = if text::is_plain(&head) {
-            Box::new(content.reader(from.offset))
-        } else {
-            let mut again = open()?;
-            io::copy(&mut again.by_ref().take(from.offset), &mut io::sink())?;
-            again
-        };
-        rows(Lines::new(rest, from), layout, ending, sink)
-    })();
-    match damaged_at.filter(|_| ended != Err(Unfinished::Stopped)) {
-        Some(at) => {
-            Err(Unfinished::Cut(format!("its compressed data is damaged, so nothing after byte {at} was read")))
-        }
-        None => ended,
+    // A checksum follows its rows, and a damaged row must not bill. Damage can also look like a cut.
+    if let Some(compression) = Compression::of(&head)
+        && let Err(error) = io::copy(&mut compression.decode(Box::new(content.reader(0)))?, &mut io::sink())
+    {
+        return Err(Unfinished::Cut(format!("{error}, so it was not read")));
     }
+    let open = || decoded(Box::new(content.reader(0)));
+    let Start { position: from, header, ending } = start;
+    if from.offset == 0 {
+        let mut lines = Lines::new(open()?, Position::start(mapping));
+        let layout = Layout::detect(&mut lines, ending, mapping, Some(&mut *sink))?;
+        return rows(lines, layout, ending, sink);
+    }
+    let layout = match header.and_then(|header| Layout::of_header(header, mapping)) {
+        Some(layout) => layout,
+        None => Layout::detect(&mut Lines::new(open()?, Position::default()), ending, mapping, None)?,
+    };
+    let rest: Input<'_> = if text::is_plain(&head) {
+        Box::new(content.reader(from.offset))
+    } else {
+        let mut again = open()?;
+        io::copy(&mut again.by_ref().take(from.offset), &mut io::sink())?;
+        again
+    };
+    rows(Lines::new(rest, from), layout, ending, sink)
 }
 
 /// Passes the position after each line of a file to `goes_on`, until that returns false. Returns whether it did.
@@ -167,14 +162,12 @@ pub(crate) fn positions(content: &Content, mapping: &Mapping, mut goes_on: impl 
 /// Reads a stream to its end.
 pub(crate) fn stream(input: Input<'_>, mapping: &Mapping, sink: &mut dyn Sink) -> Result<(), Unfinished> {
     let mut lines = Lines::new(decoded(input)?, Position::default());
-    let layout = Layout::detect(&mut lines, Start::default(), mapping, Some(&mut *sink))?;
+    let layout = Layout::detect(&mut lines, Ending::Final, mapping, Some(&mut *sink))?;
     rows(lines, layout, Ending::Final, sink)
 }
 
-/// Plain text is passed on untouched, so that offsets in it are offsets in the file.
 fn decoded(input: Input<'_>) -> Result<Input<'_>, Unfinished> {
-    let (head, input) = text::peek(input)?;
-    let (head, input) = if text::is_plain(&head) { (head, input) } else { text::peek(text::decoded(input)?)? };
+    let (head, input) = text::peek(text::decoded(input)?)?;
     let why = match &head[..] {
         PARQUET => "Parquet is read only from a file that is not compressed as a whole, and not from a pipe",
         b"PARE" => "it is an encrypted Parquet file. Write it without encryption",
@@ -186,14 +179,18 @@ fn decoded(input: Input<'_>) -> Result<Input<'_>, Unfinished> {
 }
 
 fn rows(mut lines: Lines<'_>, mut layout: Layout<'_>, ending: Ending, sink: &mut dyn Sink) -> Result<(), Unfinished> {
-    let mut done = if layout.is_between_rows() { lines.line_start() } else { Position::default() };
+    if let Layout::Document(mapping) = layout {
+        return json::document(mapping, lines, sink);
+    }
+    let mut done = lines.line_start();
     let mut header = layout.header();
     if !sink.pause(done, header.as_deref()) {
         return Err(Unfinished::Stopped);
     }
     let ended = loop {
         match lines.next() {
-            Ok(Next::Piece(piece)) if piece.end == End::Input && layout.take_if_whole(&piece, sink) => {
+            Ok(Next::Piece(piece)) if piece.end == End::Input && layout.is_whole(&piece) => {
+                layout.feed(&piece, sink);
                 done = lines.position();
             }
             Ok(Next::Piece(piece)) if piece.end == End::Input && ending == Ending::Open => break Err(unended()),

@@ -17,12 +17,7 @@ use std::{
 use andante_file_store::StoreError;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    IngestError,
-    listing::Version,
-    read::Position,
-    rotation::{Logs, unrotated},
-};
+use crate::{IngestError, listing::Version, read::Position};
 
 pub(crate) const JOURNAL: &str = "progress.jsonl";
 /// The journal keeps this many files, and beyond that those of the last day. A line has about 300 bytes.
@@ -51,13 +46,11 @@ pub(crate) struct Progress {
     pub(crate) repeated_lines: u64,
 }
 
-/// The headers of a table.
+/// The header of a table, in the form that the journal stores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Headers {
     /// It applies at the recorded position.
     pub(crate) latest: String,
-    /// It applied at the start, if it was another one. A rotated file may not contain it.
-    pub(crate) first: Option<String>,
 }
 
 /// What changes when a cluster may have lost outcomes.
@@ -77,22 +70,15 @@ pub(crate) struct Index {
     pub(crate) openings: HashMap<u64, u64>,
     /// For each [`stem`], the headers that were added last. Files with the same headers share that copy.
     pub(crate) stems: HashMap<String, Option<Arc<Headers>>>,
-    pub(crate) logs: Logs,
 }
 
 impl Index {
-    fn add(&mut self, name: &str, Progress { position, headers, version, .. }: &Progress) {
+    fn add(&mut self, name: &str, Progress { position, headers, .. }: &Progress) {
         let shared = self.stems.entry(stem(name)).or_default();
         if shared.as_deref() != headers.as_ref() {
             *shared = headers.clone().map(Arc::new);
         }
         let headers = shared.clone();
-        if !name.starts_with(FORMER) {
-            self.logs.add_file(name);
-        }
-        if let Some(headers) = headers.as_ref().filter(|_| position.offset > 0) {
-            self.logs.add_header(file_name(name), &headers.latest, version.modified_ms);
-        }
         if position.offset > 0 && position.hash != 0 {
             self.ends.insert(position.hash, headers);
             let furthest = self.openings.entry(position.opening).or_default();
@@ -104,6 +90,14 @@ impl Index {
 /// The name of the file that a line of the journal is about.
 fn file_name(name: &str) -> &str {
     name.strip_prefix(FORMER).and_then(|former| former.split_once('/')).map_or(name, |(_, name)| name)
+}
+
+/// A name without the compression, and without the numbers after its extension.
+fn unrotated(name: &str) -> &str {
+    let name = [".gz", ".zst"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name);
+    let trimmed = name.trim_end_matches(|c: char| c.is_ascii_digit() || ".-_:".contains(c));
+    let has_extension = trimmed.rsplit('/').next().is_some_and(|own| own.contains('.'));
+    if has_extension { trimmed } else { name }
 }
 
 /// What all rotations of a log have in common: the folder, and the name without numbers, dates and compression.
@@ -194,9 +188,6 @@ impl State {
         self.files.retain(|name, _| !name.starts_with(FORMER));
         for file in self.files.values_mut() {
             file.repeated_lines = file.repeated_lines.max(file.position.lines + 1);
-            if let Some(Headers { latest, first }) = &mut file.headers {
-                first.take().into_iter().for_each(|first| *latest = first);
-            }
             (file.position, file.is_done, file.has_bad_rows) = (Position::default(), false, false);
         }
     }

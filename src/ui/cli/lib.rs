@@ -90,7 +90,7 @@ enum Command {
     Outcome(outcome::Args),
     /// Bill a play log from a file, a pipe, a directory or a bucket.
     ///
-    /// The log may be JSON lines, CSV or Parquet of any size, also compressed with gzip or Zstandard. Rows without a
+    /// The log may be JSON lines, CSV with a header, or Parquet, also compressed with gzip or Zstandard. Rows without a
     /// token are skipped. Bad rows go to a file of rejects and stop nothing. It is safe to read a log again, because a
     /// token is billed at most once. After SIGTERM or Ctrl-C the command finishes the rows that it has read.
     Ingest(ingest::Args),

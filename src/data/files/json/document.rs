@@ -134,6 +134,11 @@ impl<'a> Node<'a> {
         self.wrong(path, format!("expected {expected}, got {}", self.shown()))
     }
 
+    /// Its JSON, as the document has it.
+    pub fn raw(self) -> &'a str {
+        self.raw
+    }
+
     /// What a text says.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ enum At {
 
 /// How a program writes a quote that is part of a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Quoting {
+pub(super) enum Quoting {
     /// It doubles the quote within a quoted field, as RFC 4180 says.
     Standard,
     /// It puts a backslash before it, as Spark does.
@@ -37,8 +37,12 @@ pub struct Cells {
 }
 
 impl Cells {
-    /// Begins a row.
-    pub fn new(separator: char, quoting: Quoting) -> Self {
+    /// Begins a row that follows RFC 4180.
+    pub fn new(separator: char) -> Self {
+        Self::with_quoting(separator, Quoting::Standard)
+    }
+
+    pub(super) fn with_quoting(separator: char, quoting: Quoting) -> Self {
         Cells { separator, quoting, fields: Vec::new(), field: String::new(), at: At::Start }
     }
 

@@ -2,14 +2,13 @@
 
 use std::{mem::take, rc::Rc};
 
-use andante_files::{table::TITLE_LINES_MAX, value};
+use andante_files::{table::TITLE_LINES_MAX, text, value};
 
 use super::{
-    Ending, Sink, Start, Unfinished,
-    json::Json,
+    Ending, Sink, Unfinished, json,
     lines::{End, Lines, Next, Piece},
     object,
-    table::{Header, Rows, is_play, is_value},
+    table::{Header, Rows, is_play},
     unended,
 };
 use crate::{
@@ -19,9 +18,11 @@ use crate::{
 
 const LIST_SEPARATORS: [char; 5] = [',', ';', '"', ' ', '\t'];
 
-/// A parser that is fed with lines.
+/// How the rows of a log are written.
 pub(super) enum Layout<'a> {
-    Json(Json<'a>),
+    JsonLines(&'a Mapping),
+    /// JSON that is read as a whole, and not fed with lines.
+    Document(&'a Mapping),
     Table(Rows<'a>),
     /// Tokens to reverse, without a header. The text is the start of an entry that continues in the next piece.
     List(&'a Mapping, String),
@@ -30,63 +31,60 @@ pub(super) enum Layout<'a> {
 }
 
 impl<'a> Layout<'a> {
-    /// Reads lines until the layout is clear. The rows among them go to the sink, if there is one.
+    /// Reads the lines before the first row. Those above JSON are broken rows, and go to the sink if there is one.
     pub(super) fn detect(
         lines: &mut Lines<'_>,
-        start: Start<'_>,
+        ending: Ending,
         mapping: &'a Mapping,
         sink: Option<&mut dyn Sink>,
     ) -> Result<Self, Unfinished> {
         let mut search = HeaderSearch::default();
-        let mut held = Vec::new();
-        // A log that was rotated may have no header of its own.
-        let earlier = || Self::of_header(start.header?, mapping);
-        let mut layout = loop {
+        let mut above = Vec::new();
+        while above.len() < TITLE_LINES_MAX {
             let piece = match lines.next()? {
                 Next::Pause => continue,
-                Next::End if held.is_empty() => return Ok(Self::Empty),
-                Next::End => break earlier().ok_or_else(|| search.failure(mapping))?,
+                Next::End if above.is_empty() => return Ok(Self::Empty),
+                Next::End => break,
                 Next::Piece(piece) if piece.bytes.trim_ascii().is_empty() => continue,
                 Next::Piece(piece) => piece.into_owned(),
             };
-            let text = piece.text().into_owned();
-            if piece.end == End::Input && start.ending == Ending::Open && object::cells(mapping, &text).is_err() {
+            let text = piece.text();
+            if piece.begins_line && is_json(&text) {
+                lines.unread();
+                if let Some(sink) = sink {
+                    for piece in &above {
+                        json::line(mapping, piece, sink);
+                    }
+                }
+                if mapping.is_whole_file || text.trim_start().starts_with('[') {
+                    return Ok(Self::Document(mapping));
+                }
+                if text.trim() == "{" && piece.end == End::Line {
+                    let why = "an object spans several lines. Write each on one line, as `jq -c` does";
+                    return Err(Unfinished::Unreadable(format!("line {}: {why}", piece.line)));
+                }
+                return Ok(Self::JsonLines(mapping));
+            }
+            if piece.end == End::Input && ending == Ending::Open {
                 return Err(unended());
             }
-            let is_first = held.is_empty();
-            held.push(piece);
-            if is_json(&text) {
-                // The reader of rows decides whether a line without an end counts as read.
-                if held.pop_if(|piece| piece.begins_line && piece.end == End::Input).is_some() {
-                    lines.unread();
-                }
-                break Self::Json(Json::new(mapping));
-            }
             let words = entries(&text);
-            if is_first
-                && mapping.only_reverses()
-                && words.iter().take(2).all(|word| word.parse::<Play>().is_ok())
-                && !words.is_empty()
-            {
-                break Self::List(mapping, String::new());
+            let is_list = !words.is_empty() && words.iter().take(2).all(|word| word.parse::<Play>().is_ok());
+            if is_list && piece.begins_line && above.is_empty() && mapping.only_reverses() {
+                lines.unread();
+                return Ok(Self::List(mapping, String::new()));
             }
             // Lines above the header are skipped only if they have no token, because their plays would be lost.
             search.has_passed_plays |= words.iter().any(|word| is_play(word));
-            let is_row = search.has_passed_plays || is_first && text.split([',', ';', '\t']).any(is_value);
-            if let Some(layout) = is_row.then(earlier).flatten() {
-                break layout;
+            if search.not_text.is_none() {
+                search.not_text = text::checked(piece.bytes.to_vec(), piece.line).err();
             }
-            if let Some(header) = search.look_at(text, mapping)? {
+            if let Some(header) = search.look_at(text.into_owned(), mapping)? {
                 return Ok(Self::Table(Rows::new(mapping, header)));
             }
-            if held.len() == TITLE_LINES_MAX {
-                break earlier().ok_or_else(|| search.failure(mapping))?;
-            }
-        };
-        if let Some(sink) = sink {
-            held.iter().for_each(|piece| layout.feed(piece, sink));
+            above.push(piece);
         }
-        Ok(layout)
+        Err(search.failure(mapping))
     }
 
     /// The table below this header, if the mapping fits it.
@@ -99,30 +97,22 @@ impl<'a> Layout<'a> {
         if let Self::Table(rows) = self { Some(rows.header()) } else { None }
     }
 
-    /// Prepares for input that begins between two rows.
-    pub(super) fn restart(&mut self) {
-        if let Self::Json(json) = self {
-            json.restart();
-        }
-    }
-
     pub(super) fn is_between_rows(&self) -> bool {
         match self {
-            Self::Json(json) => json.is_between_rows(),
             Self::Table(rows) => rows.is_between_rows(),
             Self::List(_, begun) => begun.is_empty(),
-            Self::Empty => true,
+            Self::JsonLines(_) | Self::Document(_) | Self::Empty => true,
         }
     }
 
-    /// Takes a line that is certainly a whole row, even if it has no line end.
-    pub(super) fn take_if_whole(&self, piece: &Piece<'_>, sink: &mut dyn Sink) -> bool {
-        matches!(self, Self::Json(json) if json.take_if_whole(piece, sink))
+    /// Whether a line is certainly a whole row, even if it has no line end.
+    pub(super) fn is_whole(&self, piece: &Piece<'_>) -> bool {
+        matches!(self, Self::JsonLines(_)) && piece.begins_line && object::is_whole(&piece.text())
     }
 
     pub(super) fn feed(&mut self, piece: &Piece<'_>, sink: &mut dyn Sink) {
         match self {
-            Self::Json(json) => json.feed(piece, sink),
+            Self::JsonLines(mapping) => json::line(mapping, piece, sink),
             Self::Table(rows) => rows.feed(piece, sink),
             Self::List(mapping, begun) => {
                 let mut text = take(begun) + &piece.text();
@@ -131,21 +121,23 @@ impl<'a> Layout<'a> {
                 }
                 entries(&text).iter().for_each(|entry| sink.row(piece.line, Entry::of_token(mapping, entry)));
             }
-            Self::Empty => {}
+            Self::Document(_) | Self::Empty => {}
         }
     }
 
     pub(super) fn finish(&mut self, sink: &mut dyn Sink) {
-        match self {
-            Self::Json(json) => json.finish(sink),
-            Self::Table(rows) => rows.finish(sink),
-            Self::List(..) | Self::Empty => {}
+        if let Self::Table(rows) = self {
+            rows.finish(sink);
         }
     }
 }
 
 fn is_json(line: &str) -> bool {
-    let line = line.trim_start_matches(|c: char| c.is_whitespace() || c == '\0');
+    // UTF-16 without a byte-order mark can begin as JSON does.
+    if line.contains('\0') {
+        return false;
+    }
+    let line = line.trim_start();
     let list = line.strip_prefix('[').map(str::trim_start);
     line.starts_with('{') || list.is_some_and(|list| list.is_empty() || list.starts_with(['{', '"', ']']))
 }
@@ -158,6 +150,8 @@ fn entries(text: &str) -> Vec<String> {
 #[derive(Default)]
 struct HeaderSearch {
     has_passed_plays: bool,
+    /// The message for the first line that is not UTF-8.
+    not_text: Option<String>,
     /// Whether a line has had JSON after other text.
     has_prefix: bool,
     /// The start of a header in which a name has a line break.
@@ -168,6 +162,9 @@ struct HeaderSearch {
 
 impl HeaderSearch {
     fn look_at<'a>(&mut self, line: String, mapping: &'a Mapping) -> Result<Option<Header<'a>>, Unfinished> {
+        if self.not_text.is_some() {
+            return Ok(None);
+        }
         self.has_prefix |= line.contains("{\"") && line.trim_end().ends_with('}');
         let is_unpaired = line.matches('"').count() % 2 == 1;
         let header = match self.open.take() {
@@ -192,7 +189,10 @@ impl HeaderSearch {
         Ok(None)
     }
 
-    fn failure(&self, mapping: &Mapping) -> Unfinished {
+    fn failure(self, mapping: &Mapping) -> Unfinished {
+        if let Some(why) = self.not_text {
+            return Unfinished::Unreadable(why);
+        }
         let header = format!("a header with the column `{}`", mapping.name(Part::Token));
         let needed = match mapping.only_reverses() {
             true => format!("JSON, one token on each line, or {header} or `{}`", mapping.name(Part::Id)),

@@ -2,8 +2,7 @@
 
 use std::{borrow::Cow, io};
 
-use andante_files::text::{Input, LINE_BYTES_MAX};
-
+use andante_files::text::{Input, LINE_BYTES_MAX, MARK};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Position;
@@ -13,8 +12,6 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// The opening of a file has at least these lines and bytes. That is more than any title and header.
 const OPENING_LINES: u64 = 32;
 const OPENING_BYTES: u64 = 4 << 10;
-/// Joined files have a byte-order mark at the start of a line.
-const MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// What ends a piece.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +35,11 @@ pub(super) struct Piece<'a> {
 }
 
 impl Piece<'_> {
-    /// Bytes that are not UTF-8 are replaced. They are usually in fields that no report needs, such as a title.
+    pub(super) fn is_utf8(&self) -> bool {
+        str::from_utf8(&self.bytes).is_ok()
+    }
+
+    /// Bytes that are not UTF-8 are replaced, so that the reader can still find the row's end and show it.
     pub(super) fn text(&self) -> Cow<'_, str> {
         str::from_utf8(&self.bytes).map_or_else(|_| String::from_utf8_lossy(&self.bytes), Cow::Borrowed)
     }
@@ -63,6 +64,8 @@ pub(super) struct Lines<'a> {
     end: usize,
     position: Position,
     line_start: Position,
+    /// The position before the last piece.
+    piece_start: Position,
     has_paused: bool,
     has_ended: bool,
 }
@@ -71,7 +74,17 @@ impl<'a> Lines<'a> {
     /// `position` is where the input begins.
     pub(super) fn new(input: Input<'a>, position: Position) -> Self {
         let buffer = vec![0; BUFFER_BYTES];
-        Self { input, buffer, start: 0, end: 0, position, line_start: position, has_paused: true, has_ended: false }
+        Self {
+            input,
+            buffer,
+            start: 0,
+            end: 0,
+            position,
+            line_start: position,
+            piece_start: position,
+            has_paused: true,
+            has_ended: false,
+        }
     }
 
     /// The position after the last piece.
@@ -84,10 +97,11 @@ impl<'a> Lines<'a> {
         self.line_start
     }
 
-    /// Goes back before the last piece, which must have begun a line and ended the input.
+    /// Goes back before the piece that was just returned, which must have begun a line.
     pub(super) fn unread(&mut self) {
-        self.start -= (self.position.offset - self.line_start.offset) as usize;
-        self.position = self.line_start;
+        self.start -= (self.position.offset - self.piece_start.offset) as usize;
+        self.position = self.piece_start;
+        self.line_start = self.piece_start;
     }
 
     pub(super) fn next(&mut self) -> io::Result<Next<'_>> {
@@ -124,6 +138,7 @@ impl<'a> Lines<'a> {
     fn take(&mut self, bytes: usize, end: End) -> Next<'_> {
         let line = self.position.lines + 1;
         let begins_line = self.position == self.line_start;
+        self.piece_start = self.position;
         let start = self.start;
         let used = bytes + usize::from(end == End::Line);
         self.start += used;
@@ -140,6 +155,7 @@ impl<'a> Lines<'a> {
             self.line_start = self.position;
         }
         let bytes = &self.buffer[start..start + bytes];
+        // Joined files have a byte-order mark at the start of a line.
         Next::Piece(Piece { bytes: bytes.strip_prefix(MARK).unwrap_or(bytes).into(), line, begins_line, end })
     }
 

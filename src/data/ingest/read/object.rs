@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use andante_files::json::with_quoted_words;
 use serde::{
     Deserialize, Deserializer as _,
     de::{Error as _, IgnoredAny, MapAccess, Visitor},
@@ -9,38 +10,27 @@ use serde::{
 use serde_json::value::RawValue;
 
 use crate::{
-    entry::{Cell, Cells, Entry},
+    entry::{Cell, Cells, Entry, shown},
     mapping::{Field, Mapping, below},
 };
 
-/// What Python and Java write for the numbers that JSON lacks.
-const NO_NUMBERS: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
-
-/// What a row means that is one JSON object.
-pub(super) fn entry(mapping: &Mapping, text: &str) -> serde_json::Result<Entry> {
+/// What a row means that should be one JSON object.
+pub(super) fn entry(mapping: &Mapping, text: &str) -> Entry {
     let read = |json: &str| cells(mapping, json).map(|cells| Entry::new(mapping, &cells, || text.to_owned()));
-    read(text).or_else(|error| match NO_NUMBERS.iter().any(|word| text.contains(word)) {
-        true => read(&with_nulls(text)),
-        false => Err(error),
-    })
+    match read(text).or_else(|_| read(&with_quoted_words(text))) {
+        Ok(entry) => entry,
+        Err(error) if text.trim_start().starts_with('{') => Entry::bad(why(&error), text),
+        Err(_) => Entry::bad(format!("expected a JSON object {{…}}, got {}", shown(text)), text),
+    }
 }
 
-/// Replaces [`NO_NUMBERS`] outside of strings.
-fn with_nulls(mut text: &str) -> String {
-    let mut json = String::new();
-    let mut in_string = false;
-    let mut is_escaped = false;
-    while let Some(c) = text.chars().next() {
-        let after_word = NO_NUMBERS.iter().find_map(|word| text.strip_prefix(word)).filter(|_| !in_string);
-        json += if after_word.is_some() { "null" } else { &text[..c.len_utf8()] };
-        text = after_word.unwrap_or(&text[c.len_utf8()..]);
-        (in_string, is_escaped) = (in_string != (c == '"' && !is_escaped), c == '\\' && !is_escaped);
-    }
-    json
+/// Whether a text is a whole JSON object, so that its writer has finished it.
+pub(super) fn is_whole(text: &str) -> bool {
+    text.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(&with_quoted_words(text)).is_ok()
 }
 
 /// The cells of a row that is one JSON object.
-pub(super) fn cells<'a>(mapping: &Mapping, text: &'a str) -> serde_json::Result<Cells<'a>> {
+fn cells<'a>(mapping: &Mapping, text: &'a str) -> serde_json::Result<Cells<'a>> {
     let mut cells = Cells::default();
     members(
         text,

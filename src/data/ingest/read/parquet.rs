@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use jiff::Timestamp;
 use parquet::{
-    basic::{ConvertedType, LogicalType, TimeUnit},
+    basic::{Compression, ConvertedType, LogicalType, TimeUnit},
     column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader},
     data_type::{ByteArray, DataType},
     errors::{ParquetError, Result},
@@ -163,9 +163,15 @@ impl Chunk {
         rows: usize,
         exponent: Option<i32>,
     ) -> Result<Self, Unfinished> {
-        if !pages::is_supported(chunk.compression()) {
+        use Compression::{GZIP, SNAPPY, UNCOMPRESSED, ZSTD};
+        if !matches!(chunk.compression(), UNCOMPRESSED | SNAPPY | GZIP(_) | ZSTD(_)) {
             let name = format!("{:?}", chunk.compression_codec());
             let why = format!("its columns are compressed with {name}. Write it with Snappy, gzip or Zstandard");
+            return Err(Unfinished::Unreadable(why));
+        }
+        // Its bytes could pass for a text.
+        if chunk.column_descr().logical_type_ref() == Some(&LogicalType::Float16) {
+            let why = format!("the column {} has floats of 16 bits. Write them with 32 bits", chunk.column_path());
             return Err(Unfinished::Unreadable(why));
         }
         let reader = get_column_reader(chunk.column_descr_ptr(), pages::open(content, chunk, rows)?);
@@ -180,6 +186,8 @@ impl Chunk {
         };
         let is_interval = self.column.converted_type() == ConvertedType::INTERVAL;
         let is_date = self.column.converted_type() == ConvertedType::DATE;
+        // Parquet stores an unsigned number in the bits of a signed one.
+        let is_unsigned = matches!(self.column.converted_type(), ConvertedType::UINT_32 | ConvertedType::UINT_64);
         let is_uuid = matches!(self.column.logical_type_ref(), Some(LogicalType::Uuid));
         let bytes = |bytes: ByteArray| match bytes.data() {
             uuid if is_uuid => Stored::Bytes(uuid_text(uuid).as_str().into()),
@@ -198,6 +206,12 @@ impl Chunk {
         match &mut self.reader {
             ColumnReader::BoolColumnReader(reader) => values(reader, count, present, Stored::Flag),
             ColumnReader::Int32ColumnReader(reader) if is_date => values(reader, count, present, date),
+            ColumnReader::Int32ColumnReader(reader) if is_unsigned => {
+                values(reader, count, present, |number| whole(number.cast_unsigned().into()))
+            }
+            ColumnReader::Int64ColumnReader(reader) if is_unsigned => {
+                values(reader, count, present, |number| whole(number.cast_unsigned().into()))
+            }
             ColumnReader::Int32ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
             ColumnReader::Int64ColumnReader(reader) => values(reader, count, present, |number| whole(number.into())),
             ColumnReader::FloatColumnReader(reader) => {

@@ -1,15 +1,14 @@
 //! Reads the rows of a table below its header, and continues after a broken one.
 //!
-//! A row is read by RFC 4180 first, so a quoted field may hold any text. Only if that gives no row is its first line read
-//! in the other usual ways, and the lines after it anew.
+//! Rows follow RFC 4180, so a quoted field may hold any text. A row with a misplaced quote costs only its first line.
 
-use std::{collections::VecDeque, io::Cursor, mem::take, rc::Rc};
+use std::{collections::VecDeque, io::Cursor, mem::take, rc::Rc, slice};
 
 use andante_api::v1::OutcomeKind;
 use andante_files::{
     name::is_same,
-    table::{self, Quoting, Table},
-    text::LINE_BYTES_MAX,
+    table::{self, Table},
+    text::{LINE_BYTES_MAX, NOT_UTF8},
 };
 
 use super::{
@@ -70,7 +69,7 @@ pub(super) struct Rows<'a> {
 
 impl<'a> Rows<'a> {
     pub(super) fn new(mapping: &'a Mapping, header: Header<'a>) -> Self {
-        let cells = table::Cells::new(header.separator, Quoting::Standard);
+        let cells = table::Cells::new(header.separator);
         Self { mapping, header, open: Vec::new(), open_bytes: 0, cells, unread: VecDeque::new() }
     }
 
@@ -113,14 +112,14 @@ impl<'a> Rows<'a> {
             if memchr::memchr(b'"', &piece.bytes).is_none() {
                 let mut fields = Vec::with_capacity(width);
                 fields.extend(text.split(separator));
-                return self.row(piece.line, piece.end, &fields, &text, sink);
+                return self.row(slice::from_ref(piece), &fields, &text, sink);
             }
-            (self.cells, self.open_bytes) = (table::Cells::new(separator, Quoting::Standard), 0);
+            (self.cells, self.open_bytes) = (table::Cells::new(separator), 0);
         }
         self.open.push(piece.clone().into_owned());
         self.open_bytes += text.len();
         match self.cells.add(&text) {
-            Ok(true) => self.close(piece.end, sink),
+            Ok(true) => self.close(sink),
             Ok(false)
                 if self.cells.count() < width
                     && self.open.len() < ROW_LINES_MAX
@@ -131,16 +130,16 @@ impl<'a> Rows<'a> {
     }
 
     /// Ends a row whose quotes are all closed.
-    fn close(&mut self, end: End, sink: &mut dyn Sink) {
+    fn close(&mut self, sink: &mut dyn Sink) {
         let separator = self.header.separator;
         let width = self.header.names.len();
-        let fields = std::mem::replace(&mut self.cells, table::Cells::new(separator, Quoting::Standard)).fields();
+        let fields = std::mem::replace(&mut self.cells, table::Cells::new(separator)).fields();
         if !self.fits(&fields) && !fields.iter().all(String::is_empty) {
             let why = table::wrong_width(separator, width, fields.len());
             return self.give_up(if self.open.len() == 1 { &why } else { NEVER_CLOSED }, sink);
         }
         let is_doubtful = self.may_hold_rows(&fields);
-        // Most programs write text with tabs without any quoting.
+        // Most programs write text with tabs without any quoting, so the later lines are rows.
         if is_doubtful && separator == '\t' {
             return self.give_up(NEVER_CLOSED, sink);
         }
@@ -148,7 +147,7 @@ impl<'a> Rows<'a> {
         let text = lines.iter().map(Piece::text).collect::<Vec<_>>().join("\n");
         match is_doubtful {
             true => sink.row(lines[0].line, Entry::bad(HOLDS_ROWS, &text)),
-            false => self.row(lines[0].line, end, &fields, &text, sink),
+            false => self.row(&lines, &fields, &text, sink),
         }
     }
 
@@ -171,21 +170,15 @@ impl<'a> Rows<'a> {
         is_row(last) && fields.iter().enumerate().any(matters)
     }
 
-    /// Reads the first line of the open row with backslashes or without quoting, and gives the other lines back.
+    /// Rejects the first line of the open row, and gives the other lines back.
     fn give_up(&mut self, why: &str, sink: &mut dyn Sink) {
-        self.open.drain(1..).rev().for_each(|piece| self.unread.push_front(piece));
+        for piece in self.open.drain(1..).rev() {
+            self.unread.push_front(piece);
+        }
         let piece = self.open.remove(0);
-        let separator = self.header.separator;
         let text = piece.text();
-        let mut cells = table::Cells::new(separator, Quoting::Backslash);
-        let escaped = (cells.add(&text) == Ok(true)).then(|| cells.fields());
-        // In a row that was cut off within quotes, separators of that text could pass for those of the row.
-        let is_cut = separator != '\t' && text.matches('"').count() % 2 == 1;
-        let plain = (!is_cut).then(|| text.split(separator).map(str::to_owned).collect());
-        match escaped.into_iter().chain(plain).find(|fields| self.fits(fields)) {
-            Some(fields) => self.row(piece.line, piece.end, &fields, &text, sink),
-            None if self.adopts(&text, false) => {}
-            None => sink.row(piece.line, Entry::bad(why, &text)),
+        if !self.adopts(&text, false) {
+            sink.row(piece.line, Entry::bad(why, &text));
         }
     }
 
@@ -194,7 +187,7 @@ impl<'a> Rows<'a> {
         fields.get(self.header.names.len()..).is_some_and(|more| more.iter().all(is_empty))
     }
 
-    fn row(&mut self, line: u64, end: End, fields: &[impl AsRef<str>], text: &str, sink: &mut dyn Sink) {
+    fn row(&mut self, lines: &[Piece<'_>], fields: &[impl AsRef<str>], text: &str, sink: &mut dyn Sink) {
         let token = self.mapping.name(Part::Token);
         let named_at = fields.iter().position(|field| below(token, field.as_ref().trim()).is_some());
         // No title can be in the token's own column.
@@ -206,9 +199,12 @@ impl<'a> Rows<'a> {
         // A row that was cut off may have a title like the token's name. Its own cell for the token is then empty.
         let is_cut =
             fields.len() < self.header.names.len() && own_at.and_then(|at| fields.get(at)).is_some_and(is_empty);
-        match self.entry(fields, end == End::Input && !self.mapping.is_whole_file, text) {
+        let may_be_cut = lines[lines.len() - 1].end == End::Input && !self.mapping.is_whole_file;
+        let is_utf8 = lines.iter().all(Piece::is_utf8);
+        let entry = if is_utf8 { self.entry(fields, may_be_cut, text) } else { Entry::bad(NOT_UTF8, text) };
+        match entry {
             Entry::Bad(_) if self.adopts(text, named_at.is_some() && !is_cut) => {}
-            entry => sink.row(line, entry),
+            entry => sink.row(lines[0].line, entry),
         }
     }
 
@@ -275,7 +271,7 @@ pub(super) fn is_play(word: &str) -> bool {
 }
 
 /// Whether a cell shows that its line is a row and no header.
-pub(super) fn is_value(cell: &str) -> bool {
+fn is_value(cell: &str) -> bool {
     let cell = cell.trim_matches(['"', ' ']);
     cell.parse::<f64>().is_ok_and(f64::is_finite) || is_play(cell)
 }

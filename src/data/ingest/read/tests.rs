@@ -3,8 +3,8 @@
 use std::{io::Write as _, sync::Arc};
 
 use ::parquet::{
-    basic::Compression,
-    data_type::{ByteArray, ByteArrayType, Int32Type, Int64Type},
+    basic::{Compression, Encoding},
+    data_type::{ByteArray, ByteArrayType, DataType, FixedLenByteArrayType, Int32Type, Int64Type},
     file::{
         properties::{WriterProperties, WriterVersion},
         writer::SerializedFileWriter,
@@ -111,7 +111,10 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn zstd(bytes: &[u8]) -> Vec<u8> {
-    ruzstd::encoding::compress_to_vec(bytes, ruzstd::encoding::CompressionLevel::Fastest)
+    let mut encoder = zstd::Encoder::new(Vec::new(), 1).expect("begins");
+    encoder.include_checksum(true).expect("is known");
+    encoder.write_all(bytes).expect("writes");
+    encoder.finish().expect("writes")
 }
 
 #[test]
@@ -157,8 +160,6 @@ fn text_in_fields_that_are_not_mapped_neither_costs_nor_invents_a_play() {
     let long = "context_traits_subscription_plan_renewal_day";
     for (text, rows) in [
         (format!("{head}\n<T>,stream,7,\"x\n<T>,stream,8,y\nz\"\n<T>,stream,7,\"a\nsun, sea, sand, salt\"\n"), [2, 5]),
-        (format!("{head}\n<T>,stream,7,\"12\\\" Mix, live\"\n<T>,stream,7,\"Tides\" (Live)\n"), [2, 3]),
-        (format!("{head}\n<T>,stream,7,\"Heroes\n<T>,stream,7,Mix 12\"\n").replace(',', "\t"), [2, 3]),
         (format!("{head},id,_id,{long}\n<T>,stream,7,Token,kind,stream_ms,title\n<T>,stream,7,,,,\n"), [2, 3]),
         (format!("{head}\n<T>,stream,7,a\ntitle;stream_ms;kind;token;new\n9;7;stream;<T>;\n"), [2, 4]),
         (
@@ -177,6 +178,63 @@ fn text_in_fields_that_are_not_mapped_neither_costs_nor_invents_a_play() {
     let mixed = "token,title,kind,stream_ms\n<T>,\"Heroes,stream,4\n,Mix 12\",stream,187000\n";
     assert_means(mixed, json!({}), &[(2, "bad further rows")]);
     assert_means("token,kind,a,b\ntoken,event,a,b\n<T>,save,,\n", json!({}), &[(3, "bad new header")]);
+}
+
+#[test]
+fn a_quote_outside_the_standard_costs_only_its_own_row() {
+    for (title, separator, why) in [
+        ("\"12\\\" Mix\"", ",", "bad doubled"),
+        ("\"Mix 12\\\"\"", ",", "bad never closed"),
+        ("\"Tides\" (Live)", "\t", "bad doubled"),
+        ("\"Heroes", "\t", "bad never closed"),
+    ] {
+        let text = format!("token,kind,title\n<T>,save,{title}\n<T>,save,a\n<T>,save,b\n").replace(',', separator);
+        assert_means(&text, json!({}), &[(2, why), (3, "SAVE 0"), (4, "SAVE 0")]);
+    }
+    let paired = "token\tkind\ttitle\n<T>\tsave\t\"Heroes\n<T>\tsave\tMix 12\"\n";
+    assert_means(paired, json!({}), &[(2, "bad never closed"), (3, "SAVE 0")]);
+}
+
+#[test]
+fn a_row_that_is_not_utf8_is_rejected_and_the_others_are_read() {
+    let object = "{\"token\": \"<T>\", \"kind\": \"save\", \"title\": \"Caf#\"}\n";
+    for (text, line) in [
+        ("token,kind,title\n<T>,save,Caf#\n<T>,save,Tide\n".to_owned(), 2),
+        ("token,kind,title\n<T>,save,\"Caf#, Bar\"\n<T>,save,Tide\n".to_owned(), 2),
+        (object.to_owned() + &object.replace('#', "e"), 1),
+    ] {
+        let bytes: Vec<u8> = filled(&text).bytes().map(|byte| if byte == b'#' { 0xe9 } else { byte }).collect();
+        let (seen, ended) = read_from(&bytes, Position::default(), true, json!({}));
+        let expected = vec![(line, format!("bad {}", text::NOT_UTF8)), (line + 1, "SAVE 0".to_owned())];
+        assert_eq!((ended, seen.rows), (Ok(()), expected));
+    }
+}
+
+#[test]
+fn a_list_is_read_once_it_is_closed() {
+    let list = filled("\n[\n{\"token\": \"<T>\",\n \"kind\": \"save\", \"gain\": NaN},\n7\n]");
+    let (begun, ended) = read_from(&list.as_bytes()[..list.len() - 1], Position::default(), false, json!({}));
+    assert!(matches!(&ended, Err(Unfinished::Cut(why)) if why.starts_with("line 6: EOF")), "{ended:?}");
+    assert_eq!(begun.rows, []);
+
+    let (seen, ended) = read_from(list.as_bytes(), Position::default(), false, json!({}));
+    let expected = vec![(3, "SAVE 0".to_owned()), (5, "bad expected a JSON object {…}, got \"7\"".to_owned())];
+    assert_eq!((ended, seen.rows), (Ok(()), expected));
+    let (rest, ended) = read_from(list.as_bytes(), seen.pauses.last().expect("has paused").0, true, json!({}));
+    assert_eq!((ended, rest.rows), (Ok(()), vec![]));
+}
+
+#[test]
+fn a_line_above_a_list_costs_none_of_its_rows() {
+    let list = "// Plays of March\n[\n{\"token\": \"<T>\",\n\"kind\": \"save\"}\n]\n";
+    assert_means(list, json!({}), &[(1, "bad expected a JSON object"), (3, "SAVE 0")]);
+}
+
+#[test]
+fn an_endless_list_does_not_fill_the_memory() {
+    let endless = b"[".chain(io::repeat(b' '));
+    let ended = stream(Box::new(endless), &mapping(json!({})).expect("is valid"), &mut Seen::default());
+    assert!(matches!(&ended, Err(Unfinished::Unreadable(why)) if why.contains("larger than 64 MiB")), "{ended:?}");
 }
 
 #[test]
@@ -203,14 +261,19 @@ fn a_first_object_without_a_line_end_is_read_once() {
 }
 
 #[test]
-fn no_row_of_a_compressed_part_with_a_wrong_checksum_is_passed_on() {
+fn no_row_of_a_damaged_compressed_file_is_passed_on() {
     for pack in [gzip, zstd] {
-        let mut bytes =
-            [filled("token,kind\n<T>,save\n"), filled("<T>,skip\n")].map(|text| pack(text.as_bytes())).concat();
-        *bytes.last_mut().expect("has bytes") ^= 1;
-        let (seen, ended) = read_from(&bytes, Position::default(), true, json!({}));
-        assert_eq!(seen.rows, [(2, "SAVE 0".to_owned())]);
-        assert!(matches!(&ended, Err(Unfinished::Cut(why)) if why.contains("damaged")), "{ended:?}");
+        let first = pack(filled("token,kind\n<T>,save\n").as_bytes());
+        let second = pack(filled("<T>,skip\n").as_bytes());
+        let mut wrong_checksum = [&first[..], &second].concat();
+        *wrong_checksum.last_mut().expect("has bytes") ^= 1;
+        let cut = [&first[..], &second[..second.len() - 3]].concat();
+        let continued = [&cut[..], &second].concat();
+        for (bytes, cause) in [(wrong_checksum, "is damaged"), (cut, "is cut off"), (continued, "is damaged")] {
+            let (seen, ended) = read_from(&bytes, Position::default(), true, json!({}));
+            assert!(seen.rows.is_empty() && seen.pauses.is_empty(), "{:?}", seen.rows);
+            assert!(matches!(&ended, Err(Unfinished::Cut(why)) if why.contains(cause)), "{cause}: {ended:?}");
+        }
     }
 }
 
@@ -233,9 +296,10 @@ fn a_parquet_page_with_a_wrong_count_or_checksum_is_refused() {
     // The first page is the dictionary of the tokens, and these bytes precede its count of 1.
     let count_at = 2 + memchr::memmem::find(sample, b"\x3c\x15\x02").expect("has a dictionary");
     let counted = [&sample[..count_at], b"\x7e", &sample[count_at + 1..]].concat();
+    let huge = [&sample[..count_at], b"\xfe\xff\xff\xff\x0f", &sample[count_at + 1..]].concat();
     let mut flipped = sample.to_vec();
     flipped[memchr::memmem::find(sample, &TOKEN).expect("has the token") + 9] ^= 1;
-    for (bytes, cause) in [(counted, "Parquet data"), (flipped, "checksum")] {
+    for (bytes, cause) in [(counted, "Parquet data"), (huge, "Parquet"), (flipped, "checksum")] {
         let (seen, ended) = read_from(&bytes, Position::default(), true, options.clone());
         assert!(
             seen.rows.is_empty() && matches!(&ended, Err(Unfinished::Unreadable(why)) if why.contains(cause)),
@@ -255,7 +319,12 @@ fn lists_may_be_longer_than_a_line_may_be() {
 
 #[test]
 fn what_is_no_log_is_refused_with_its_cause() {
-    let cases: [(Vec<u8>, &str); 9] = [
+    let unmarked = |text: &str| filled(text).encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let cases: [(Vec<u8>, &str); 13] = [
+        (unmarked("token,kind\n<T>,save\n"), "line 1: the file contains binary data, or UTF-16 without"),
+        (unmarked("{\"token\": \"<T>\"}\n"), "line 1: the file contains binary data, or UTF-16 without"),
+        (b"\ntoken,kind,K\xfcnstler\nAQID,save,a\n".into(), "line 2: the text is not UTF-8"),
+        (filled("{\n \"token\": \"<T>\"\n}\n").into(), "line 1: an object spans several lines"),
         (filled("2027-01-05T10:00:00Z stdout F {\"token\": \"<T>\"}\n").into(), "other text before their JSON"),
         (b"promo,event\nx,y\n".into(), "a header with the column `token`. Its columns are \"promo, event\""),
         (b"token,event\n".into(), "no column `kind`"),
@@ -298,26 +367,72 @@ fn parquet(compression: Compression, version: WriterVersion) -> Vec<u8> {
     writer.into_inner().unwrap()
 }
 
-#[test]
-fn a_parquet_date_is_read_as_a_date_and_not_as_a_number() {
-    let schema = Arc::new(parse_message_type("message requests { required int32 at_ms (DATE); }").unwrap());
+/// Writes a file with one column, and reads it back. The entries of a list are joined with semicolons.
+fn written_and_read<T: DataType>(
+    column: &str,
+    encoding: Encoding,
+    values: &[T::T],
+    repetitions: Option<&[i16]>,
+) -> Result<Vec<String>, String> {
+    let schema = Arc::new(parse_message_type(&format!("message requests {{ {column}; }}")).unwrap());
+    let properties = WriterProperties::builder().set_dictionary_enabled(false).set_encoding(encoding).build();
     let file = tempfile::NamedTempFile::new().unwrap();
-    let mut writer = SerializedFileWriter::new(file.as_file(), schema, Arc::default()).unwrap();
+    let mut writer = SerializedFileWriter::new(file.as_file(), schema, Arc::new(properties)).unwrap();
     let mut group = writer.next_row_group().unwrap();
     let mut column = group.next_column().unwrap().unwrap();
-    column.typed::<Int32Type>().write_batch(&[20_822, -1, i32::MAX], None, None).unwrap();
+    let definitions = repetitions.map(|levels| vec![1; levels.len()]);
+    column.typed::<T>().write_batch(values, definitions.as_deref(), repetitions).unwrap();
     column.close().unwrap();
     group.close().unwrap();
     writer.close().unwrap();
 
     let mut texts = Vec::new();
     let mut each = |_, fields: Vec<Field>| {
-        let [Field::One(text)] = &fields[..] else { panic!("a row has one date") };
-        texts.push(text.clone());
+        match &fields[0] {
+            Field::One(text) => texts.push(text.clone()),
+            Field::List(entries) => texts.push(entries.join(";")),
+        }
         Ok(())
     };
-    ParquetTable::open(file.path()).unwrap().unwrap().read(&[0], &mut each).unwrap();
-    assert_eq!(texts, ["2027-01-04", "1969-12-31", ""]);
+    ParquetTable::open(file.path()).unwrap().unwrap().read(&[0], &mut each)?;
+    Ok(texts)
+}
+
+#[test]
+fn a_parquet_date_is_read_as_a_date_and_not_as_a_number() {
+    let days = [20_822, -1, i32::MAX];
+    let texts = written_and_read::<Int32Type>("required int32 at_ms (DATE)", Encoding::PLAIN, &days, None);
+    assert_eq!(texts.unwrap(), ["2027-01-04", "1969-12-31", ""]);
+}
+
+#[test]
+fn a_parquet_number_has_a_sign_only_if_its_type_has_one() {
+    for (annotation, expected) in [("(UINT_32)", "4294967295"), ("(INTEGER(32,false))", "4294967295"), ("", "-1")] {
+        let column = format!("required int32 track_id {annotation}");
+        assert_eq!(written_and_read::<Int32Type>(&column, Encoding::PLAIN, &[7, -1], None).unwrap(), ["7", expected]);
+    }
+    let largest = "18446744073709551615";
+    for (annotation, expected) in [("(UINT_64)", largest), ("(INTEGER(64,false))", largest), ("", "-1")] {
+        let column = format!("required int64 track_id {annotation}");
+        assert_eq!(written_and_read::<Int64Type>(&column, Encoding::PLAIN, &[7, -1], None).unwrap(), ["7", expected]);
+    }
+}
+
+#[test]
+fn a_parquet_float_of_16_bits_is_not_taken_for_a_text() {
+    let column = "required fixed_len_byte_array(2) relevance (FLOAT16)";
+    let read = written_and_read::<FixedLenByteArrayType>(column, Encoding::PLAIN, &[b"12".to_vec().into()], None);
+    assert!(read.unwrap_err().contains("floats of 16 bits"));
+}
+
+#[test]
+fn a_parquet_list_is_the_same_in_every_encoding() {
+    let tracks = ["t1", "t22", "t23", "t4", "t5"].map(ByteArray::from);
+    for encoding in [Encoding::PLAIN, Encoding::DELTA_LENGTH_BYTE_ARRAY, Encoding::DELTA_BYTE_ARRAY] {
+        let column = "repeated binary track_ids (STRING)";
+        let lists = written_and_read::<ByteArrayType>(column, encoding, &tracks, Some(&[0, 1, 1, 0, 1]));
+        assert_eq!(lists.unwrap(), ["t1;t22;t23", "t4;t5"], "{encoding}");
+    }
 }
 
 fn of_parquet() -> Value {
@@ -386,7 +501,7 @@ proptest! {
             log.clone().into_bytes(),
             format!("\u{feff}{}", log.replace('\n', "\r\n")).into_bytes(),
             log.replace('\n', "\r").into_bytes(),
-            log.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            format!("\u{feff}{log}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
             [gzip(first), gzip(second)].concat(),
             [skippable, zstd(first), zstd(second)].concat(),
         ] {

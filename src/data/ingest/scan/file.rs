@@ -86,10 +86,7 @@ impl Scanner {
             self.batcher.record(record);
         }
 
-        let of_log = || self.state.index.logs.header(&name).map(str::to_owned);
-        let is_rotated = progress.position.offset == 0 && self.shelf.has_growing_files();
-        let own_header = progress.headers.as_ref().map(|headers| headers.latest.clone());
-        let header = own_header.or_else(|| of_log().filter(|_| is_rotated));
+        let header = progress.headers.as_ref().map(|headers| headers.latest.clone());
         let start = Start { position: progress.position, header: header.as_deref(), ending };
         let mut first_row = None;
         let ended = if progress.is_done {
@@ -232,12 +229,8 @@ impl Sink for FileSink<'_> {
 
     fn pause(&mut self, position: Position, header: Option<&str>) -> bool {
         self.progress.position = position;
-        match (&mut self.progress.headers, header) {
-            (Some(Headers { latest, first }), Some(header)) if latest != header => {
-                first.get_or_insert(std::mem::replace(latest, header.to_owned()));
-            }
-            (none @ None, Some(header)) => *none = Some(Headers { latest: header.to_owned(), first: None }),
-            _ => {}
+        if let Some(header) = header {
+            self.progress.headers = Some(Headers { latest: header.to_owned() });
         }
         if self.recorded.elapsed() >= RECORD_EVERY {
             self.scanner.record(self.name, self.progress);

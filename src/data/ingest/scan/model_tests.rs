@@ -29,8 +29,6 @@ enum Format {
     Json,
     /// A table with this separator and this line end, quoted by the standard.
     Table(char, &'static str),
-    Spark,
-    PlainTabs,
 }
 
 /// The modes of `logrotate`.
@@ -109,10 +107,6 @@ impl World {
             }
             Format::Table(separator, end) if title.contains([separator, '"', '\n']) => (separator, end, quoted("\"\"")),
             Format::Table(separator, end) => (separator, end, title.to_owned()),
-            Format::Spark => {
-                (',', "\n", format!("\"{}\"", title.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', " ")))
-            }
-            Format::PlainTabs => ('\t', "\n", title.replace('\n', " ")),
         };
         let [first, last] = if self.is_token_first { [token, length] } else { [length, token] };
         self.unwritten.extend(format!("{first}{separator}{title}{separator}{last}{end}").bytes());
@@ -157,6 +151,7 @@ impl World {
             File::create(&live).expect("truncates");
             self.touch(&live);
             self.offset = if rotation == Rotation::CopyAndTruncate { 0 } else { self.offset };
+            self.header();
         }
     }
 
@@ -169,7 +164,7 @@ impl World {
         if is_gzip {
             flate2::write::GzEncoder::new(&mut file, flate2::Compression::fast()).write_all(&bytes).expect("writes");
         } else {
-            ruzstd::encoding::compress(&bytes[..], &mut file, ruzstd::encoding::CompressionLevel::Fastest);
+            zstd::stream::copy_encode(&bytes[..], &mut file, 1).expect("writes");
         }
         file.set_modified(modified).and_then(|()| fs::remove_file(plain)).expect("replaces");
     }
@@ -267,7 +262,7 @@ proptest! {
     #[test]
     fn the_ledger_equals_the_list_of_plays(
         format in prop::sample::select(vec![
-            Format::Json, Format::Table(',', "\n"), Format::Table(';', "\r\n"), Format::Table('\t', "\n"), Format::Spark, Format::PlainTabs,
+            Format::Json, Format::Table(',', "\n"), Format::Table(';', "\r\n"), Format::Table('\t', "\n"),
         ]),
         steps in prop::collection::vec(step(), 1..25),
     ) {

@@ -193,8 +193,64 @@ fn the_progress_of_version_0_5_carries_over_into_a_rotation() {
     append(&path("log/plays.csv"), &rows(&[3]));
     assert_eq!(run(), [3]);
     fs::copy(path("log/plays.csv"), path("log/plays.csv.1")).expect("copies");
-    fs::write(path("log/plays.csv"), rows(&[4])).expect("truncates");
+    fs::write(path("log/plays.csv"), format!("{HEADER}{}", rows(&[4]))).expect("truncates");
     assert_eq!(run(), [4]);
+}
+
+#[test]
+fn a_table_without_a_header_is_rejected_unless_its_progress_has_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| folder.path().join(name);
+    let default = MappingOptions::default();
+    let run = || scan(Target::Directory(path("log")), &path("state"), Duration::ZERO, &default);
+    append(&path("log/plays.csv"), &format!("{HEADER}{}", rows(&[1])));
+    assert_eq!(run(), read(&[1], &[]));
+    fs::write(path("log/plays.csv"), rows(&[2])).expect("truncates");
+    assert_eq!(run(), read(&[], &["bad_file"]));
+
+    // Version 0.8 has read that row with the header of the former content, and has stored that header.
+    let digest = Mapping::new(&default).expect("is valid").digest;
+    let mut state = State::load(&path("state"), path("log").display().to_string(), digest).expect("loads");
+    let progress = state.files.get_mut("plays.csv").expect("is known");
+    progress.position.offset = rows(&[2]).len() as u64;
+    progress.position.lines = 1;
+    progress.headers = serde_json::from_str(r#"{"latest": "token,kind,stream_ms", "first": "kind"}"#).expect("opens");
+    let (Record::Replace(bytes) | Record::Append(bytes)) = state.snapshot();
+    fs::write(path("state").join(JOURNAL), bytes).expect("writes");
+    append(&path("log/plays.csv"), &rows(&[3]));
+    assert_eq!(run(), read(&[3], &[]));
+}
+
+#[test]
+fn a_log_without_a_readable_row_fails_with_the_cause_of_its_first_row() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| folder.path().join(name);
+    fs::create_dir(path("log")).expect("creates");
+    fs::write(path("log/plays.csv"), b"token,kind,title\nAQID,save,Caf\xe9\n").expect("writes");
+    let read = scan(Target::Directory(path("log")), &path("state"), Duration::ZERO, &MappingOptions::default());
+    let error = read.error.expect("fails");
+    assert!(error.contains("plays.csv, line 2: the text is not UTF-8"), "{error}");
+}
+
+#[test]
+fn a_compressed_file_that_is_cut_off_is_rejected_and_read_once_it_is_whole() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| folder.path().join(name);
+    let default = MappingOptions::default();
+    let run = |complete_after| scan(Target::Directory(path("log")), &path("state"), complete_after, &default);
+    let frame = |text: &str| zstd::encode_all(text.as_bytes(), 1).expect("compresses");
+    let first = frame(&format!("{HEADER}{}", rows(&[1])));
+    let both = [first.clone(), frame(&rows(&[2, 3]))].concat();
+    fs::create_dir(path("log")).expect("creates");
+    let write = |bytes: &[u8]| fs::write(path("log/plays.csv.zst"), bytes).expect("writes");
+
+    write(&first);
+    assert_eq!(run(Duration::MAX), read(&[1], &[]));
+    write(&both[..both.len() - 2]);
+    assert_eq!(run(Duration::MAX), read(&[], &["unfinished"]));
+    assert_eq!(run(Duration::ZERO), read(&[], &["bad_file"]));
+    write(&both);
+    assert_eq!(run(Duration::ZERO), read(&[2, 3], &[]));
 }
 
 #[test]

@@ -1,9 +1,6 @@
 //! Turns JSON objects into the rows of a table.
 
-use std::{
-    borrow::Cow,
-    collections::{HashMap, HashSet, VecDeque},
-};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use andante_files::{JsonError, json::Node, table::Field, value};
 
@@ -105,45 +102,6 @@ impl<'a> Record<'a> {
                 }
                 Ok(Field::List(texts))
             }
-        }
-    }
-}
-
-/// Puts quotes around the words that Python and DuckDB write for numbers that JSON lacks.
-pub(super) fn with_quoted_words(text: &str) -> Cow<'_, str> {
-    if !text.contains("NaN") && !text.contains("Infinity") {
-        return text.into();
-    }
-    let mut quoted = String::with_capacity(text.len());
-    let mut is_in_string = false;
-    let mut is_escaped = false;
-    let mut rest = text;
-    while let Some(next) = rest.chars().next() {
-        let word = ["NaN", "Infinity", "-Infinity"].into_iter().find(|word| !is_in_string && rest.starts_with(word));
-        if let Some(word) = word {
-            quoted.extend(["\"", word, "\""]);
-            rest = &rest[word.len()..];
-            continue;
-        }
-        is_in_string ^= next == '"' && !is_escaped;
-        is_escaped = next == '\\' && !is_escaped;
-        quoted.push(next);
-        rest = &rest[next.len_utf8()..];
-    }
-    quoted.into()
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn only_words_outside_strings_get_quotes(inner in r#"(NaN|-Infinity|é|\\\\|\\"| ){0,6}"#) {
-            let text = format!(r#"["{inner}", NaN, -Infinity]"#);
-            prop_assert_eq!(with_quoted_words(&text), format!(r#"["{inner}", "NaN", "-Infinity"]"#));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use andante_campaign::spec::wrong_surface;
 use andante_files::{
-    json::Document,
+    json::{Document, with_quoted_words},
     name::is_same,
     table::{Field, Table},
 };
@@ -18,7 +18,7 @@ use super::{
     cell::{Cell, ReadTime},
     columns::{Columns, Naming},
     grouping::{Origins, Place},
-    json::{self, Record},
+    json::Record,
 };
 use crate::market::visit::{Candidate, Request};
 
@@ -84,7 +84,7 @@ impl RequestReader {
     /// The line and the column that are wrong.
     pub fn read_text(&mut self, text: String) -> Result<(), String> {
         if matches!(text.trim_start().chars().next(), Some('{' | '[') | None) {
-            return self.read_json(&json::with_quoted_words(&text));
+            return self.read_json(&with_quoted_words(&text));
         }
         let rows = Table::with_any_names(Box::new(Cursor::new(text))).map_err(|error| error.to_string())?;
         self.has_decimal_commas = rows.separator() == ';';

@@ -68,7 +68,7 @@ pub fn each_of(
         json::campaigns(&document, moment(reading.time_zone.as_deref(), now_ms))
             .and_then(|campaigns| json::each(campaigns.take(records_max).map(tidied), take))
     };
-    // The cause may be the sheet or the encoding that was chosen.
+    // The cause may be the sheet that was chosen.
     read.map_err(|why| wrong(path, &note.iter().fold(why, |why, note| format!("{why}\nnote: {note}"))))?;
     Ok(findings)
 }

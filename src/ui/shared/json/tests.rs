@@ -145,7 +145,7 @@ fn what_is_wrong_or_doubtful_is_named_with_line_field_and_example() {
         (beside.into_bytes(), "line 2, budget_micros: this setting is next to `spec`"),
         (b"[5]".to_vec(), "line 1: expected an object {"),
         (b"name,owner\na,b\n".to_vec(), "line 1: this is not valid JSON"),
-        (b"{\"owner\": \"Caf\xe9\"}".to_vec(), "line 1: the text is neither UTF-8 nor UTF-16"),
+        (b"{\"owner\": \"Caf\xe9\"}".to_vec(), "line 1: the text is not UTF-8"),
     ];
     for (bytes, expected) in cases {
         let text = String::from_utf8_lossy(&bytes).into_owned();

@@ -67,6 +67,7 @@ mod tests {
             ("{\"token\": \"<1>\", \"kind\": \"STREAM\"}\n{\"token\": \"<2>\"}\n", [1, 2]),
             ("[\"<1>\",\n\"<2>\"]", [1, 2]),
             ("{\"tokens\": [\"<1>\", \"<2>\"]}", [1, 1]),
+            ("{\"tokens\": [\"<1>\",\n\"<2>\"], \"placement_ids\": [], \"reason\": \"fraud\"}", [1, 2]),
             ("{\"events\": [\n{\"token\": \"<1>\"},\n{\"token\": \"<2>\"}]}", [2, 3]),
         ] {
             assert_eq!(read(text), Ok(vec![(1, lines[0]), (2, lines[1])]), "{text}");
