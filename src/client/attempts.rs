@@ -162,7 +162,7 @@ impl<'a> Attempts<'a> {
     fn usual_limit(&self) -> Duration {
         let left = self.time_left();
         match self.kind {
-            Kind::Placing | Kind::Scoring | Kind::Claiming | Kind::Once => left,
+            Kind::Scoring | Kind::Claiming | Kind::Once => left,
             Kind::Building | Kind::Read | Kind::Write | Kind::Patient => {
                 (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left)
             }
@@ -279,7 +279,7 @@ impl<'a> Attempts<'a> {
         if failure == Failure::Final || (failure == Failure::Full && !shared.nodes.pool.has_another(self.tried)) {
             return Err(CallError::Refused(status));
         }
-        if !failure.allows_retry(self.kind, shared.score_retries.lost_placements) {
+        if !failure.allows_retry(self.kind) {
             return Err(self.error(status));
         }
         if !self.reached && shared.nodes.pool.is_exhausted(self.tried) {

@@ -5,20 +5,16 @@ use andante_api::{
     v1::{self, slate_service_client::SlateServiceClient},
 };
 use andante_macros::boxed;
-use tonic::Code;
+use tonic::Status;
 
-use super::{CallError, Client, HoldOut, RankRequest, RankedTrack, Slate, candidates::is_track_id, pins, retry::Kind};
+use super::{CallError, Client, HoldOut, RankRequest, RankedTrack, Slate, candidates::Sent, retry::Kind};
 
 impl Client {
     /// Returns the slate of this size, which a node builds in one call. It cannot fail. If the call fails or is refused,
-    /// the slate has no promotion, and [`Slate::error`] says why. While the cluster is down, calls return at once.
-    /// The deadline is that of a claim.
+    /// the slate has your most relevant tracks, and [`Slate::error`] says why. While the cluster is down, calls return at
+    /// once. The deadline is that of a claim. A slate of more than 500 tracks has no promotion.
     ///
     /// If `hold_out` selects the listener, no track is lifted. Pass `&HoldOut::default()` to hold out nobody.
-    ///
-    /// The client uses [`Client::slate`] instead if the node is too old, the request has a `cutoff` or an invalid
-    /// track id, or the slate is longer than 500 tracks. Relevances above 1,000,000 pin their tracks, and need that method
-    /// only if the pins outnumber the slate, a pinned track is listed twice, or another relevance is above 50,000.
     #[boxed]
     pub async fn build_slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
         self.build_slate_with(request, size, hold_out, None).await
@@ -31,39 +27,34 @@ impl Client {
         hold_out: &HoldOut,
         history: Option<v1::PromotionHistory>,
     ) -> Slate {
+        let unpromoted =
+            |error| Slate::unpromoted(request.without_offers().tracks().iter().take(size).cloned().collect(), error);
         let length = size.min(request.candidates.len());
-        let has_invalid_id = request.candidates.iter().any(|(track_id, _)| !is_track_id(track_id));
-        if !(1..=CANDIDATES_MAX).contains(&length) || request.cutoff != 0.0 || has_invalid_id {
-            return self.slate_with(request, size, hold_out, history).await;
+        if !(1..=CANDIDATES_MAX).contains(&length) {
+            return unpromoted(None);
         }
-        let Some(pin_count) = pins::count(&request.candidates, length) else {
-            return self.slate_with(request, size, hold_out, history).await;
-        };
-        let sent = message(v1::ScoreRequest { history: history.clone(), ..request.sendable() }, length, hold_out);
-        let is_trimmed = request.candidates.len() > CANDIDATES_MAX;
-        match self.slate_unless_down(sent).await {
-            Ok(reply) => {
-                let mut slate = Slate {
-                    tracks: reply.tracks.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
-                    displaced: reply.displaced.into_iter().map(|track| ranked(request, track, is_trimmed)).collect(),
-                    held_out: reply.held_out,
-                    listener_cost: reply.listener_cost,
-                    error: None,
-                };
-                pins::restore(&mut slate, request, pin_count);
-                slate
-            }
-            Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {
-                self.slate_with(request, size, hold_out, history).await
-            }
-            Err(error) => Slate { error: Some(error), ..Slate::new(&request.without_offers(), size) },
+        if request.cutoff != 0.0 {
+            let problem = "a sorted slate has no cutoff. Pass your finished slate to build_own_slate";
+            return unpromoted(Some(CallError::Refused(Status::invalid_argument(problem))));
+        }
+        let Sent { track_ids, relevances, positions } = Sent::most_relevant(&request.candidates);
+        let scored = v1::ScoreRequest { history, ..request.with_lists(track_ids, relevances) };
+        match self.slate_unless_down(message(scored, length, hold_out)).await {
+            Ok(reply) => Slate {
+                tracks: reply.tracks.into_iter().filter_map(|track| ranked(request, &positions, track)).collect(),
+                displaced: reply.displaced.into_iter().filter_map(|track| ranked(request, &positions, track)).collect(),
+                held_out: reply.held_out,
+                listener_cost: reply.listener_cost,
+                error: None,
+            },
+            Err(error) => unpromoted(Some(error)),
         }
     }
 
     /// Makes the call of [`Client::build_slate`] with the API's own messages.
     ///
     /// # Errors
-    /// See [`CallError`]. A node before 0.7.0 refuses the call with UNIMPLEMENTED.
+    /// See [`CallError`].
     #[boxed]
     pub async fn request_slate(&self, request: &v1::BuildSlateRequest) -> Result<v1::BuildSlateResponse, CallError> {
         self.shared.budget.earn();
@@ -85,9 +76,11 @@ pub(super) fn message(scored: v1::ScoreRequest, length: usize, hold_out: &HoldOu
     }
 }
 
-/// With `is_trimmed`, the node did not get all candidates, so its positions are not those of the request.
-pub(super) fn ranked(request: &RankRequest, track: v1::SlateTrack, is_trimmed: bool) -> RankedTrack {
-    let v1::SlateTrack { track_id, candidate, relevance, placement, owner, opt_in } = track;
+/// A track of the reply, with the position and the id that the caller has given it. `positions` are those of [`Sent`].
+pub(super) fn ranked(request: &RankRequest, positions: &[usize], track: v1::SlateTrack) -> Option<RankedTrack> {
+    let v1::SlateTrack { candidate, relevance, placement, owner, opt_in, .. } = track;
+    let position = *positions.get(candidate as usize)?;
+    let track_id = request.candidates[position].0.clone();
     let offer = placement.as_ref().map(|placement| v1::Offer {
         candidate,
         track_id: track_id.clone(),
@@ -98,9 +91,5 @@ pub(super) fn ranked(request: &RankRequest, track: v1::SlateTrack, is_trimmed: b
         opt_in,
         ..v1::Offer::default()
     });
-    let mut candidate = candidate as usize;
-    if is_trimmed {
-        candidate = request.candidates.iter().position(|(id, _)| *id == track_id).unwrap_or(candidate);
-    }
-    RankedTrack { candidate, track_id, relevance, offer, placement }
+    Some(RankedTrack { candidate: position, track_id, relevance, offer, placement })
 }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio_stream::StreamExt as _;
 use tonic::{Request, Status, Streaming};
 
-use super::{Client, attempts::Attempts, channel::Service, error::CallError, retry::Kind, unsupported};
+use super::{Client, attempts::Attempts, channel::Service, error::CallError, retry::Kind};
 use andante_api::v1::{
     self, Campaign, CampaignSpec, access_service_client::AccessServiceClient as Access,
     campaign_service_client::CampaignServiceClient as Campaigns,
@@ -76,23 +76,23 @@ impl Client {
         /// One page of campaigns, sorted by name. It may have fewer campaigns than asked for; only a page without a token
         /// for the next one is the last.
         list_campaigns(Read, ListCampaignsRequest) -> ListCampaignsResponse;
-        /// What an import would do. Changes nothing. UNIMPLEMENTED: the server is older than this method.
+        /// What an import would do. Changes nothing.
         check_import(Read, CheckImportRequest) -> CheckImportResponse;
-        /// Checks every condition for a campaign's delivery. The cluster must use feature level 4 or later.
+        /// Checks every condition for a campaign's delivery.
         explain_campaign(Read, ExplainCampaignRequest) -> ExplainCampaignResponse;
-        /// Who changed a campaign, when, and how. The cluster must use feature level 4 or later.
+        /// Who changed a campaign, when, and how.
         list_campaign_changes(Read, ListCampaignChangesRequest) -> ListCampaignChangesResponse;
-        /// Stops the promotion of a track in all campaigns. The cluster must use feature level 4 or later.
+        /// Stops the promotion of a track in all campaigns.
         block_track(Write, BlockTrackRequest) -> BlockTrackResponse;
         /// Lets campaigns promote a blocked track again.
         unblock_track(Write, UnblockTrackRequest) -> UnblockTrackResponse;
         /// The tracks that no campaign may promote.
         list_blocked_tracks(Read, ListBlockedTracksRequest) -> ListBlockedTracksResponse;
-        /// Adds an amount to what an owner owes, or credits it. The cluster must use feature level 5 or later.
+        /// Adds an amount to what an owner owes, or credits it.
         book_adjustment(Write, BookAdjustmentRequest) -> BookAdjustmentResponse;
     }
 
-    /// A report of spend, plan and outcomes, with all its rows. The cluster must use feature level 4 or later.
+    /// A report of spend, plan and outcomes, with all its rows.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -107,19 +107,17 @@ impl Client {
             }
             Ok(tonic::Response::new(report))
         };
-        let report = self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await?;
-        unsupported::reject_plain_report(&request, &report).map(|()| report)
+        self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await
     }
 
-    /// Estimates the streams that promotion has added. The cluster must use feature level 4 or later.
+    /// Estimates the streams that promotion has added.
     ///
     /// # Errors
     /// See [`CallError`].
     #[boxed]
     pub async fn lift(&self, request: v1::GetLiftRequest) -> Result<v1::GetLiftResponse, CallError> {
         let send = |service, request| async move { Campaigns::new(service).get_lift(request).await };
-        let answer = self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await;
-        answer.map_err(|error| unsupported::explain_method(error, "lift estimates"))
+        self.call(Kind::Read, self.deadlines.campaigns.max(REPORT_DEADLINE), &request, send).await
     }
 
     /// One campaign with its ledger.
@@ -262,8 +260,7 @@ impl Client {
     #[boxed]
     pub async fn activity(&self) -> Result<v1::GetActivityResponse, CallError> {
         let send = |service, request| async move { Cluster::new(service).get_activity(request).await };
-        let answer = self.call(Kind::Read, self.deadlines.campaigns, &v1::GetActivityRequest {}, send).await;
-        answer.map_err(|error| unsupported::explain_method(error, "the figures of the last hour"))
+        self.call(Kind::Read, self.deadlines.campaigns, &v1::GetActivityRequest {}, send).await
     }
 
     /// The configuration, the latest log lines and the metrics of any node.
@@ -273,9 +270,7 @@ impl Client {
     #[boxed]
     pub async fn diagnostics(&self, node_id: u64) -> Result<v1::GetDiagnosticsResponse, CallError> {
         let send = |service, request| async move { Cluster::new(service).get_diagnostics(request).await };
-        let answer =
-            self.call(Kind::Read, self.deadlines.campaigns, &v1::GetDiagnosticsRequest { node_id }, send).await;
-        answer.map_err(|error| unsupported::explain_method(error, "diagnostics"))
+        self.call(Kind::Read, self.deadlines.campaigns, &v1::GetDiagnosticsRequest { node_id }, send).await
     }
 
     /// Finishes an upgrade that the nodes hold. Idempotent.
@@ -341,7 +336,7 @@ impl Client {
     }
 
     calls! { Owners:
-        /// An owner's terms and credit. The cluster must use feature level 5 or later for all calls about owners.
+        /// An owner's terms and credit.
         get_owner(Read, GetOwnerRequest) -> GetOwnerResponse;
         /// Gives a new owner its terms and an access token. Only the first answer has the token's secret.
         add_owner(Write, AddOwnerRequest) -> AddOwnerResponse;
@@ -349,13 +344,11 @@ impl Client {
         list_owners(Read, ListOwnersRequest) -> ListOwnersResponse;
         /// Replaces or removes terms, and lists the campaigns that do not fit.
         set_terms(Write, SetTermsRequest) -> SetTermsResponse;
-        /// Replaces an owner's credit limit together with its payments, or removes it.
-        set_credit_limit(Write, SetCreditLimitRequest) -> SetCreditLimitResponse;
         /// Records or corrects a payment. A repeated reference counts once.
         record_payment(Write, RecordPaymentRequest) -> RecordPaymentResponse;
         /// Suspends an owner, or ends the suspension.
         set_suspension(Write, SetSuspensionRequest) -> SetSuspensionResponse;
-        /// A page of an owner's journal. It needs feature level 6.
+        /// A page of an owner's journal.
         list_journal(Read, ListJournalRequest) -> ListJournalResponse;
     }
 
@@ -377,16 +370,13 @@ impl Client {
     /// Starts a rotation of the keys that sign placement tokens. With `drop_old`, it drops all earlier keys at once.
     ///
     /// # Errors
-    /// See [`CallError`]. If the node is too old for `drop_old`, the call is refused with the reason UNSUPPORTED,
-    /// although the node has started an ordinary rotation.
+    /// See [`CallError`].
     #[boxed]
     pub async fn rotate_token_keys(
         &self,
         request: v1::RotateTokenKeysRequest,
     ) -> Result<v1::RotateTokenKeysResponse, CallError> {
         let send = |service, request| async move { Access::new(service).rotate_token_keys(request).await };
-        let reply = self.call(Kind::Once, self.deadlines.campaigns, &request, send).await?;
-        unsupported::reject_kept_keys(&request, &reply)?;
-        Ok(reply)
+        self.call(Kind::Once, self.deadlines.campaigns, &request, send).await
     }
 }

@@ -2,7 +2,7 @@
 
 use andante_api::CANDIDATES_MAX;
 
-use super::ranking::{RELEVANCE_MAX, Ranking};
+use super::ranking::Ranking;
 
 /// The longest track id that a node accepts.
 const TRACK_ID_BYTES_MAX: usize = 64;
@@ -12,30 +12,40 @@ pub(super) fn is_track_id(text: &str) -> bool {
     (1..=TRACK_ID_BYTES_MAX).contains(&text.len())
 }
 
-/// Whether a node would refuse or misplace this candidate.
-fn is_faulty(track_id: &str, relevance: f64) -> bool {
-    relevance > RELEVANCE_MAX || !is_track_id(track_id)
+/// The candidates that a node gets.
+#[derive(Default)]
+pub(super) struct Sent {
+    pub(super) track_ids: Vec<String>,
+    pub(super) relevances: Vec<f64>,
+    /// The position of each among the caller's candidates.
+    pub(super) positions: Vec<usize>,
 }
 
-/// The id that a node gets in place of a faulty candidate's.
-pub(super) fn placeholder(position: usize) -> String {
-    format!("(faulty candidate {position})")
-}
-
-/// The 500 most relevant candidates, with a placeholder for each one that a node would refuse or misplace. The
-/// placeholder keeps the candidate's rank, so that the node finds the same slate as the ranker.
-pub(super) fn sendable(candidates: &[(String, f64)]) -> (Vec<String>, Vec<f64>) {
-    let send = |(position, (track_id, relevance)): (usize, (&String, f64))| {
-        if is_faulty(track_id, relevance) {
-            (placeholder(position), relevance.clamp(f64::NEG_INFINITY, RELEVANCE_MAX))
+impl Sent {
+    /// The 500 most relevant candidates.
+    pub(super) fn most_relevant(candidates: &[(String, f64)]) -> Self {
+        let mut sent = Self::default();
+        if candidates.len() <= CANDIDATES_MAX {
+            for (position, (track_id, relevance)) in candidates.iter().enumerate() {
+                sent.add(position, track_id, *relevance);
+            }
         } else {
-            (track_id.clone(), relevance)
+            let ranking = Ranking::new(candidates.iter().cloned(), Vec::new());
+            for track in ranking.tracks().iter().take(CANDIDATES_MAX) {
+                sent.add(track.candidate, &track.track_id, track.relevance);
+            }
         }
-    };
-    let all = candidates.iter().map(|(track_id, relevance)| (track_id, *relevance));
-    if candidates.len() <= CANDIDATES_MAX {
-        return all.enumerate().map(send).unzip();
+        sent
     }
-    let ranking = Ranking::new(all, Vec::new());
-    ranking.top(CANDIDATES_MAX).iter().map(|track| (&track.track_id, track.relevance)).enumerate().map(send).unzip()
+
+    /// Adds a candidate. An invalid id gets a placeholder, so that the candidate keeps its rank.
+    pub(super) fn add(&mut self, position: usize, track_id: &str, relevance: f64) {
+        self.track_ids.push(if is_track_id(track_id) {
+            track_id.to_owned()
+        } else {
+            format!("(faulty candidate {position})")
+        });
+        self.relevances.push(relevance);
+        self.positions.push(position);
+    }
 }

@@ -64,7 +64,6 @@ pub(super) fn open(
     let endpoint = Endpoint::from_shared(format!("http://{}", address.authority()))
         .map_err(|_| "the host or port is invalid")?
         .origin(uri(address.url())?)
-        // Nodes recognise the programs of feature level 4 by the missing version.
         .user_agent(format!("{}/{}", andante_api::CLIENT_AGENT, env!("CARGO_PKG_VERSION")))
         .map_err(|_| "the user agent is invalid")?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use andante_macros::boxed;
 use tonic::Status;
 
-use super::{Client, error::CallError, retry::Kind, unsupported};
+use super::{Client, error::CallError, retry::Kind};
 use andante_api::v1::{self, ClaimResult, Offer, score_service_client::ScoreServiceClient};
 
 /// How [`Client::claim_offers`] claims. The default is an ordinary claim. To measure lift, start from
@@ -54,8 +54,7 @@ impl Client {
         self.shared.budget.earn();
         let deadline = self.deadlines.claim;
         let send = |service, request| async move { ScoreServiceClient::new(service).claim(request).await };
-        let response = self.call(Kind::Claiming, deadline, &request, send).await;
-        let response = response.map_err(|error| unsupported::explain_method(error, "claims"))?;
+        let response = self.call(Kind::Claiming, deadline, &request, send).await?;
         let results = response.results.len();
         let quotes = request.quotes.len();
         if results != quotes {

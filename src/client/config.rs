@@ -33,8 +33,9 @@ pub struct ClientConfig {
     pub reread_ca: Option<Reread>,
     /// Deadlines of the calls.
     pub deadlines: Deadlines,
-    /// When a score is retried.
-    pub score_retries: ScoreRetries,
+    /// Accepts offers that lack shards, for example while a leader moves. By default the client asks again, and returns the
+    /// most complete reply.
+    pub accepts_incomplete: bool,
     /// If no address accepts a connection: fail after one attempt at each, instead of retrying until the deadline. For
     /// interactive use.
     pub fail_fast: bool,
@@ -55,7 +56,7 @@ impl fmt::Debug for ClientConfig {
             .field("token", &self.token.as_ref().map(|_| "hidden"))
             .field("ca_pem_bytes", &self.ca_pem.as_ref().map(Vec::len))
             .field("deadlines", &self.deadlines)
-            .field("score_retries", &self.score_retries)
+            .field("accepts_incomplete", &self.accepts_incomplete)
             .field("fail_fast", &self.fail_fast)
             .finish_non_exhaustive()
     }
@@ -94,38 +95,6 @@ impl Deadlines {
     pub fn each(deadline: Duration) -> Self {
         Self { score: deadline, claim: deadline, report: deadline, campaigns: deadline, ..Self::default() }
     }
-}
-
-/// When a score is retried although a server may have handed out tokens for it. (A score that no server received, or
-/// that was rejected before any work, is always retried until the deadline.)
-///
-/// A retry hands out new tokens. Unused tokens cost nothing, but until they are released or expire their money stays
-/// reserved, and a listener's frequency caps count them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ScoreRetries {
-    /// Handling of replies whose coverage lacks shards.
-    pub incomplete: Incomplete,
-    /// Retry after a connection broke before the answer, although the server may have handed out tokens. The client
-    /// can't release tokens that it never received: the money of up to `slots` tokens stays reserved until they expire.
-    pub lost_placements: bool,
-}
-
-impl Default for ScoreRetries {
-    fn default() -> Self {
-        Self { incomplete: Incomplete::RetryAndRelease, lost_placements: false }
-    }
-}
-
-/// Handling of a score reply whose coverage lacks shards, for example while a leader moves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Incomplete {
-    /// Use the reply.
-    Accept,
-    /// Retry if the reply has neither placements nor offers.
-    RetryUnplaced,
-    /// Retry always. The caller gets the most complete reply, which is the first one if no better one arrives in time.
-    /// The client releases the placements of the others (NOT_USED) in the background.
-    RetryAndRelease,
 }
 
 /// Why a configuration is invalid.

@@ -15,7 +15,6 @@ use super::{
     channel::Service,
     error::CallError,
     retry::{Failure, Kind},
-    unsupported,
 };
 use andante_api::{
     LOOK_UP_LISTENERS_MAX,
@@ -42,8 +41,7 @@ impl Client {
         request: &v1::CreateFeedReaderRequest,
     ) -> Result<v1::CreateFeedReaderResponse, CallError> {
         let send = |service, request| async move { feed(service).create_feed_reader(request).await };
-        let reply = self.call(Kind::Write, self.deadlines.campaigns, request, send).await?;
-        unsupported::reject_kept_listeners(request, &reply).map(|()| reply)
+        self.call(Kind::Write, self.deadlines.campaigns, request, send).await
     }
 
     /// Returns the hashes under which these listeners appear in the feed and the decision log, in order. The caller needs
@@ -58,8 +56,7 @@ impl Client {
             let request = v1::LookUpListenersRequest { listener_ids: batch.to_vec() };
             let send = |service, request| async move { feed(service).look_up_listeners(request).await };
             let reply = self.call(Kind::Read, self.deadlines.campaigns, &request, send).await;
-            listeners
-                .extend(reply.map_err(|error| unsupported::explain_method(error, "look-ups of listeners"))?.listeners);
+            listeners.extend(reply?.listeners);
         }
         Ok(listeners)
     }

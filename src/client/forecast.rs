@@ -1,4 +1,4 @@
-//! Calls about forecasts. The cluster must use feature level 5 or later for all of them.
+//! Calls about forecasts.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use andante_api::v1::{self, forecast_service_client::ForecastServiceClient as Fo
 use andante_macros::boxed;
 use tonic::Request;
 
-use super::{Client, attempts::Attempts, error::CallError, retry::Kind, unsupported};
+use super::{Client, attempts::Attempts, error::CallError, retry::Kind};
 
 /// The tracks of one message. The longest valid ones then fit into it.
 const MESSAGE_TRACKS: usize = 10_000;
@@ -15,7 +15,6 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// The longest answer. Each of 1,000 forecasts can list 250 tracks.
 const ANSWER_BYTES_MAX: usize = 96 << 20;
 /// What an older cluster lacks.
-const FEATURE: &str = "forecasts";
 
 impl Client {
     /// Forecasts new campaigns and edits of existing ones. They compete with each other and with the booked campaigns.
@@ -39,7 +38,7 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed,
             };
-            attempts.wait_to_retry(failure, status).await.map_err(explain)?;
+            attempts.wait_to_retry(failure, status).await?;
         }
     }
 
@@ -69,7 +68,7 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed,
             };
-            attempts.wait_to_retry(failure, status).await.map_err(explain)?;
+            attempts.wait_to_retry(failure, status).await?;
         }
     }
 
@@ -83,10 +82,6 @@ impl Client {
         request: v1::SuggestTracksRequest,
     ) -> Result<v1::SuggestTracksResponse, CallError> {
         let send = |service, request| async move { Forecasts::new(service).suggest_tracks(request).await };
-        self.call(Kind::Read, self.deadlines.campaigns.max(DEADLINE), &request, send).await.map_err(explain)
+        self.call(Kind::Read, self.deadlines.campaigns.max(DEADLINE), &request, send).await
     }
-}
-
-fn explain(error: CallError) -> CallError {
-    unsupported::explain_method(error, FEATURE)
 }

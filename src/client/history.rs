@@ -7,12 +7,14 @@ use andante_api::v1::PromotionHistory;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{Slate, candidates::is_track_id, listener_history::note_skip};
+use super::{Slate, candidates::is_track_id};
 
 /// The longest window of a frequency cap.
 const WINDOW_MS: u64 = 7 * 86_400_000;
 /// This many promotions make a request about 150 kB larger at most.
 const PROMOTIONS_MAX: usize = 2_000;
+/// A request takes no more skips.
+const SKIPS_MAX: usize = 500;
 /// The longest name of a campaign.
 const CAMPAIGN_BYTES_MAX: usize = 63;
 /// The times that a node accepts, from 1973 on. A time in seconds or microseconds is outside this range.
@@ -35,6 +37,8 @@ const PLAUSIBLE_MS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 pub struct History {
     /// The oldest one comes first.
     promotions: Vec<Promotion>,
+    /// The times of the promotions that were stored without a campaign. No frequency cap counts them.
+    promoted_ms: Vec<u64>,
     /// Earlier promotions count only for the frequency caps of their campaigns.
     recent_from_ms: u64,
     /// The time of the latest skip of each track.
@@ -48,14 +52,21 @@ struct Promotion {
     token_hash: u32,
 }
 
-/// The JSON of a history. The Python client has the same format.
+/// The JSON of a history. The Python client has the same format. Version 0.8.0 also stored histories with only the last two
+/// fields.
 #[derive(Serialize, Deserialize)]
 struct Stored {
+    #[serde(default)]
     campaigns: Vec<String>,
+    #[serde(default)]
     times_ms: Vec<u64>,
+    #[serde(default)]
     token_hashes: Vec<u32>,
+    #[serde(default)]
     recent_from_ms: u64,
     skipped_ms: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    promoted_ms: Vec<u64>,
 }
 
 /// An entry or a stored text does not fit into a [`History`]. Nothing was changed.
@@ -66,7 +77,8 @@ pub struct InvalidHistory(String);
 impl History {
     /// The number of promoted tracks and hold-outs that count toward the cluster's `listener_cap`.
     pub fn promoted_recently(&self) -> u32 {
-        self.promotions.iter().filter(|promotion| promotion.time_ms >= self.recent_from_ms).count() as u32
+        let times_ms = self.promotions.iter().map(|promotion| &promotion.time_ms).chain(&self.promoted_ms);
+        times_ms.filter(|time_ms| **time_ms >= self.recent_from_ms).count() as u32
     }
 
     /// The skipped tracks that have not been forgotten.
@@ -95,6 +107,7 @@ impl History {
             added.push(Promotion::new(placement.campaign.clone(), now_ms, token_hash(&placement.token))?);
         }
         self.promotions.retain(|promotion| promotion.time_ms >= now_ms - WINDOW_MS);
+        self.promoted_ms.retain(|time_ms| *time_ms >= now_ms - WINDOW_MS);
         self.add(added);
         Ok(())
     }
@@ -116,7 +129,15 @@ impl History {
     /// The time is not in milliseconds.
     pub fn record_skip(&mut self, track_id: &str, now_ms: u64) -> Result<(), InvalidHistory> {
         check_time(now_ms)?;
-        note_skip(&mut self.skipped_ms, track_id, now_ms);
+        if is_track_id(track_id) {
+            let latest_ms = self.skipped_ms.entry(track_id.to_owned()).or_default();
+            *latest_ms = now_ms.max(*latest_ms);
+        }
+        if self.skipped_ms.len() > SKIPS_MAX
+            && let Some((oldest, _)) = self.skipped_ms.iter().min_by_key(|(_, time_ms)| **time_ms)
+        {
+            self.skipped_ms.remove(&oldest.clone());
+        }
         Ok(())
     }
 
@@ -137,14 +158,16 @@ impl History {
             token_hashes: self.promotions.iter().map(|promotion| promotion.token_hash).collect(),
             recent_from_ms: self.recent_from_ms,
             skipped_ms: self.skipped_ms.clone(),
+            promoted_ms: self.promoted_ms.clone(),
         };
         serde_json::to_string(&stored).expect("numbers and strings always have JSON")
     }
 
-    /// Reads the result of [`History::to_json`].
+    /// Reads the result of [`History::to_json`], or the two fields of the former `ListenerHistory`. The promotions of the
+    /// latter have no campaigns, so they count only toward [`History::promoted_recently`].
     ///
     /// # Errors
-    /// The text is damaged. A stored [`ListenerHistory`](super::ListenerHistory) is refused too, because it has no campaigns.
+    /// The text is damaged.
     pub fn from_json(text: &str) -> Result<Self, InvalidHistory> {
         let stored: Stored = serde_json::from_str(text).map_err(|error| InvalidHistory(error.to_string()))?;
         let count = stored.campaigns.len();
@@ -155,7 +178,11 @@ impl History {
         for (position, campaign) in stored.campaigns.into_iter().enumerate() {
             promotions.push(Promotion::new(campaign, stored.times_ms[position], stored.token_hashes[position])?);
         }
-        let mut history = Self { recent_from_ms: stored.recent_from_ms, ..Self::default() };
+        for time_ms in &stored.promoted_ms {
+            check_time(*time_ms)?;
+        }
+        let mut history =
+            Self { recent_from_ms: stored.recent_from_ms, promoted_ms: stored.promoted_ms, ..Self::default() };
         history.add(promotions);
         for (track_id, time_ms) in &stored.skipped_ms {
             if !is_track_id(track_id) {

@@ -48,12 +48,8 @@
 //! # Retries
 //! The client retries only what is safe, and only until the deadline:
 //! - **BuildSlate** always, within a retry budget. The tokens of a lost reply expire without billing.
-//! - **Score** if no server received the request, or if a server rejected it before any work. Also if the reply lacks
-//!   shards and another reply may be complete ([`Incomplete`], bounded by a retry budget): without these shards not all
-//!   campaigns competed. A retry hands out new tokens, so the client releases those of the reply that it drops. The caller
-//!   gets the most complete reply, never less than the first. A score whose connection broke is not retried if it may have
-//!   handed out tokens, unless [`ScoreRetries::lost_placements`] allows it. A score with offers hands out no tokens, so
-//!   it is retried after a lost answer too. The client never substitutes a preview, whose lifts nobody pays for.
+//! - **Score** always, because offers reserve nothing. It is also repeated if the reply lacks shards and another reply may be
+//!   complete, unless [`ClientConfig::accepts_incomplete`] is set.
 //! - **Claim** only if no server received the request, or if a server rejected it before any work.
 //! - **Report** always: an event counts once per token and kind. Only events without a final result are sent again, and
 //!   [`Reported::maybe_applied`] says whether a DUPLICATE may be this call's own.
@@ -62,7 +58,7 @@
 //!   none. Changes of the cluster's settings need none: they are idempotent. Creating a token and rotating keys are not, so
 //!   these calls are not retried after a lost answer.
 //!
-//! There is no hedging: a second score would hand out tokens that are never used.
+//! There is no hedging: a second slate would hand out tokens that are never used.
 
 mod attempts;
 mod authority;
@@ -87,12 +83,10 @@ mod hold_out;
 mod home;
 mod itemized;
 mod leftovers;
-mod listener_history;
 mod opt_in;
 mod outage;
 mod outcome;
 mod own_slate;
-mod pins;
 mod pool;
 mod rank;
 mod ranking;
@@ -101,7 +95,6 @@ mod reversal;
 mod score;
 mod slate;
 mod track;
-mod unsupported;
 mod with_history;
 
 use std::{
@@ -111,7 +104,6 @@ use std::{
 
 use andante_env::CallerEnv;
 use andante_env::Opaque;
-use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::metadata::MetadataMap;
 
@@ -119,13 +111,12 @@ pub use andante_api::{placement_id::of_token as placement_id, v1};
 pub use authority::Authority;
 pub use batch::{BatcherConfig, OutcomeBatcher, Receipt, SendError};
 pub use claim::ClaimOptions;
-pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Incomplete, Reread, ScoreRetries};
+pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Reread};
 pub use error::{CallError, Unreached};
 pub use feed::{DecisionStream, FeedStream};
 pub use headers::InvalidHeader;
 pub use history::{History, InvalidHistory};
 pub use hold_out::{HoldOut, InvalidShare};
-pub use listener_history::ListenerHistory;
 pub use outcome::Reported;
 pub use rank::RankRequest;
 pub use ranking::{RankedTrack, Ranking};
@@ -144,9 +135,6 @@ use self::{
     retry::Budget,
 };
 
-/// Concurrent releases of unused placements. Beyond this limit their tokens expire instead.
-const RELEASES_MAX: usize = 64;
-
 /// A client of one cluster. Clones share its connections.
 #[derive(Clone)]
 pub struct Client {
@@ -159,10 +147,9 @@ pub struct Client {
 struct Shared {
     nodes: Arc<Nodes>,
     head: Head,
-    score_retries: ScoreRetries,
+    accepts_incomplete: bool,
     budget: Budget,
     outage: Outage,
-    releases: Arc<Semaphore>,
     has_logged_invalid_candidates: AtomicBool,
     /// Present if the client uses this machine's network, so that another runtime can connect in the same way.
     config: Option<ClientConfig>,
@@ -200,10 +187,9 @@ impl Client {
             shared: Arc::new(Opaque::new(Shared {
                 nodes,
                 head,
-                score_retries: config.score_retries,
+                accepts_incomplete: config.accepts_incomplete,
                 budget: Budget::default(),
                 outage: Outage::default(),
-                releases: Arc::new(Semaphore::new(RELEASES_MAX)),
                 has_logged_invalid_candidates: AtomicBool::new(false),
                 config: kept,
                 _tasks: tasks,

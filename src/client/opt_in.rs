@@ -1,4 +1,4 @@
-//! Calls about opt-ins. The cluster must use feature level 5 or later for all of them.
+//! Calls about opt-ins.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,14 +6,13 @@ use andante_api::v1::{self, SelectionDifference, opt_in_service_client::OptInSer
 use andante_macros::boxed;
 use tonic::Request;
 
-use super::{Client, attempts::Attempts, error::CallError, retry::Kind, unsupported};
+use super::{Client, attempts::Attempts, error::CallError, retry::Kind};
 
 /// The tracks of one message. The longest valid ones then fit into it.
 const MESSAGE_TRACKS: usize = 1_000;
 /// The shortest deadline of these calls, each of which may read a million tracks.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// What an older cluster lacks.
-const FEATURE: &str = "opt-ins";
 
 macro_rules! calls {
     ($($(#[$doc:meta])* $method:ident($kind:ident, $request:ident) -> $response:ident;)*) => {$(
@@ -24,8 +23,7 @@ macro_rules! calls {
         #[boxed]
         pub async fn $method(&self, request: v1::$request) -> Result<v1::$response, CallError> {
             let send = |service, request| async move { OptIns::new(service).$method(request).await };
-            let answer = self.call(Kind::$kind, self.deadlines.campaigns.max(DEADLINE), &request, send).await;
-            answer.map_err(|error| unsupported::explain_method(error, FEATURE))
+            self.call(Kind::$kind, self.deadlines.campaigns.max(DEADLINE), &request, send).await
         }
     )*};
 }
@@ -61,10 +59,7 @@ impl Client {
                 Ok(v1::ChangeSelectionResponse { difference }) => return Ok(difference.unwrap_or_default()),
                 Err(failed) => failed,
             };
-            attempts
-                .wait_to_retry(failure, status)
-                .await
-                .map_err(|error| unsupported::explain_method(error, FEATURE))?;
+            attempts.wait_to_retry(failure, status).await?;
         }
     }
 

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::{BuildSlateRequest, BuildSlateResponse, ScoreRequest, ScoreResponse};
+use andante_api::v1::{BuildSlateRequest, BuildSlateResponse};
 use andante_env::Opaque;
 use parking_lot::Mutex;
 use tonic::{Code, metadata::MetadataMap};
@@ -20,6 +20,9 @@ use super::{CallError, Client, Deadlines, Shared};
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
 /// Only an extreme history makes a valid request larger.
 const ORDINARY_BYTES_MAX: usize = 128 << 10;
+
+/// A probe repeats no more of an invalid surface or market, so that it stays small.
+const PROBE_CHARS_MAX: usize = 64;
 
 pub(super) type Outage = Arc<Mutex<State>>;
 
@@ -43,35 +46,13 @@ impl Drop for Ending {
 }
 
 impl Client {
-    /// Scores a request. During an outage, it returns the error that began the outage at once.
-    pub(super) async fn score_unless_down(&self, request: ScoreRequest) -> Result<ScoreResponse, CallError> {
-        self.check_outage()?;
-        let request_bytes =
-            text_bytes([&request.request_id, &request.listener_id, &request.surface, &request.market, &request.model]);
-        let reply = self.score(request).await;
-        match &reply {
-            Ok(_) => self.record_answer(),
-            Err(error) => self.record_failure(error, request_bytes, self.deadlines.score, None),
-        }
-        reply
-    }
-
-    /// Does the same for a finished slate.
+    /// Requests a slate. During an outage, it returns the error that began the outage at once.
     pub(super) async fn slate_unless_down(&self, request: BuildSlateRequest) -> Result<BuildSlateResponse, CallError> {
         self.check_outage()?;
         let reply = self.request_slate(&request).await;
         match &reply {
             Ok(_) => self.record_answer(),
-            Err(error) => {
-                let request_bytes = text_bytes([
-                    &request.request_id,
-                    &request.listener_id,
-                    &request.surface,
-                    &request.market,
-                    &request.model,
-                ]);
-                self.record_failure(error, request_bytes, self.deadlines.claim, Some(&request));
-            }
+            Err(error) => self.record_failure(error, &request),
         }
         reply
     }
@@ -93,17 +74,15 @@ impl Client {
         outage.is_down = false;
     }
 
-    /// Notes a call without an answer, and starts the probes. `slate` is the call's request if it asked for a slate.
-    fn record_failure(
-        &self,
-        error: &CallError,
-        request_bytes: usize,
-        deadline: Duration,
-        slate: Option<&BuildSlateRequest>,
-    ) {
+    /// Notes a call without an answer, and starts the probes.
+    fn record_failure(&self, error: &CallError, request: &BuildSlateRequest) {
         if !error.transient() {
             return;
         }
+        let deadline = self.deadlines.claim;
+        // The client bounds its lists, so only these texts can make a request huge.
+        let texts = [&request.request_id, &request.listener_id, &request.surface, &request.market, &request.model];
+        let request_bytes: usize = texts.iter().map(|text| text.len()).sum();
         let is_ordinary =
             self.headers.is_empty() && deadline >= Deadlines::default().score && request_bytes <= ORDINARY_BYTES_MAX;
         let was_probing = {
@@ -114,28 +93,22 @@ impl Client {
         };
         if !was_probing {
             let ending = Ending(Arc::clone(&self.shared.outage));
-            let default = if slate.is_some() { Deadlines::default().claim } else { Deadlines::default().score };
             let probe = Probe {
                 shared: Arc::downgrade(&self.shared),
-                deadline: deadline.max(default),
-                slate: slate.filter(|_| request_bytes <= ORDINARY_BYTES_MAX).map(slate_probe),
+                deadline: deadline.max(Deadlines::default().claim),
+                slate: slate_probe(request),
             };
             tokio::spawn(probe_until_answered(probe, ending));
         }
     }
 }
 
-/// The size of a request's texts. The client bounds its lists, so only these can make it huge.
-fn text_bytes(texts: [&str; 5]) -> usize {
-    texts.iter().map(|text| text.len()).sum()
-}
-
 /// The smallest slate of a request's surface and market. It has no room for a promoted track.
 fn slate_probe(failed: &BuildSlateRequest) -> BuildSlateRequest {
     BuildSlateRequest {
         listener_id: "probe".into(),
-        surface: failed.surface.clone(),
-        market: failed.market.clone(),
+        surface: failed.surface.chars().take(PROBE_CHARS_MAX).collect(),
+        market: failed.market.chars().take(PROBE_CHARS_MAX).collect(),
         track_ids: vec!["a".into()],
         relevances: vec![1.0],
         slate_length: 1,
@@ -160,36 +133,20 @@ async fn probe_until_answered(probe: Probe, ending: Ending) {
     }
 }
 
-/// A call that shows whether the cluster is back. It uses the method that has failed, because a node that reaches no shard
-/// refuses only slates, and a proxy may pass only one of the methods.
+/// A call that shows whether the cluster is back. It asks for a slate, because a node that reaches no shard refuses only
+/// slates.
 struct Probe {
     /// The probes end when the caller has dropped the client.
     shared: Weak<Opaque<Shared>>,
     deadline: Duration,
-    slate: Option<BuildSlateRequest>,
+    slate: BuildSlateRequest,
 }
 
 impl Probe {
     async fn fails(&self, headers: Arc<MetadataMap>) -> bool {
         let Some(shared) = self.shared.upgrade() else { return false };
         let client = Client { shared, deadlines: Deadlines::each(self.deadline), fail_fast: true, headers };
-        if let Some(slate) = &self.slate {
-            match client.request_slate(slate).await {
-                Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {}
-                reply => return reply.is_err_and(|error| error.transient()),
-            }
-        }
-        // A dry run takes the same path through a node as a real request, but does not count as traffic.
-        let dry_run = ScoreRequest {
-            listener_id: "probe".into(),
-            surface: "probe".into(),
-            market: "ZZ".into(),
-            track_ids: vec!["a".into()],
-            relevances: vec![1.0],
-            dry_run: true,
-            ..ScoreRequest::default()
-        };
-        match client.score(dry_run).await {
+        match client.request_slate(&self.slate).await {
             Ok(_) => false,
             // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
             Err(CallError::Refused(status)) => status.code() == Code::Unimplemented,

@@ -28,8 +28,7 @@ pub struct Reported {
     /// An earlier attempt, of this client or within the server, may have counted the event. Then DUPLICATE may be this
     /// event, counted once, and CLOSED_UNKNOWN may be a counted event.
     pub maybe_applied: bool,
-    /// What the event billed, in micros. It is 0 unless the status is BILLED, and may be 0 until the cluster uses
-    /// feature level 4.
+    /// What the event billed, in micros. It is 0 unless the status is BILLED.
     pub billed_micros: u64,
     /// Whether the event came in its campaign's late window. With BILLED, it billed from free money. With
     /// REFUSED_CLOSED, no money was free, and the play was counted as unfunded.

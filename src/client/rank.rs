@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use andante_macros::boxed;
 
-use super::{ClaimOptions, Client, HoldOut, ListenerHistory, Ranking, Slate, candidates, error::CallError};
+use super::{Client, Ranking, candidates::Sent, error::CallError};
 use andante_api::{CANDIDATES_MAX, v1};
 
 /// A listener and the tracks that the caller is considering. [`v1::ScoreRequest`] gives the limits of each field.
@@ -25,9 +25,9 @@ pub struct RankRequest {
     pub arm: u16,
     /// An optional id for tracing.
     pub request_id: String,
-    /// The number of tracks that you will play or show. A method with a `size` sends that instead.
+    /// The number of tracks that you will play or show. [`Client::rank`] needs it, and a method with a `size` sends that instead.
     pub slate_length: u32,
-    /// If you have rules of your own, the lowest relevance in the slate that they build without promotion.
+    /// For [`Client::rank`], the lowest relevance in the slate that your own rules build without promotion.
     pub cutoff: f64,
     /// This number of the most relevant candidates is not promoted, because the listener would soon hear them anyway.
     pub organic_depth: u32,
@@ -54,30 +54,13 @@ impl RankRequest {
         }
     }
 
-    /// Takes `promoted_recently` and `skipped_track_ids` from the listener's history.
-    #[must_use]
-    pub fn with_history(self, history: &ListenerHistory) -> Self {
-        Self { promoted_recently: history.promoted_recently(), skipped_track_ids: history.skipped_track_ids(), ..self }
-    }
-
-    /// The ranking by relevance alone. Serve it if [`Client::rank`] or [`Client::promote`] fails.
+    /// The ranking by relevance alone. Serve it if [`Client::rank`]  fails.
     pub fn without_offers(&self) -> Ranking {
         self.ranking(Vec::new())
     }
 
-    /// A node before feature level 5 also makes offers for skipped tracks and within the organic depth.
-    fn ranking(&self, mut offers: Vec<v1::Offer>) -> Ranking {
-        offers.retain(|offer| offer.protects || !self.skipped_track_ids.contains(&offer.track_id));
-        let candidates = self.candidates.iter().map(|(track_id, relevance)| (track_id, *relevance));
-        let mut ranking = Ranking::new(candidates, offers);
-        ranking.drop_lifts_within(self.organic_depth as usize);
-        ranking
-    }
-
-    /// The same request as [`v1::ScoreRequest::from`], changed where a node would refuse its lists.
-    pub(super) fn sendable(&self) -> v1::ScoreRequest {
-        let (track_ids, relevances) = candidates::sendable(&self.candidates);
-        self.with_lists(track_ids, relevances)
+    fn ranking(&self, offers: Vec<v1::Offer>) -> Ranking {
+        Ranking::new(self.candidates.iter().cloned(), offers)
     }
 
     /// The request with these candidates in place of its own, and with only the skipped tracks that are among them.
@@ -138,65 +121,8 @@ impl Client {
         if request.candidates.is_empty() {
             return Ok(Ranking::default());
         }
-        let reply = self.score(v1::ScoreRequest { history, ..request.sendable() }).await?;
+        let Sent { track_ids, relevances, .. } = Sent::most_relevant(&request.candidates);
+        let reply = self.score(v1::ScoreRequest { history, ..request.with_lists(track_ids, relevances) }).await?;
         Ok(request.ranking(reply.offers))
-    }
-
-    /// Requests offers, claims those that move a track into a slate of this size, and returns that slate. It cannot
-    /// fail. If a call fails or is refused, the slate has no promotion, and [`Slate::error`] says why. While the
-    /// cluster is down, calls return at once.
-    ///
-    /// If `hold_out` selects the listener, no track is lifted. The offers that would have been placed are claimed as
-    /// hold-outs instead. Pass `&HoldOut::default()` to hold out nobody.
-    #[boxed]
-    pub async fn slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
-        self.slate_with(request, size, hold_out, None).await
-    }
-
-    pub(super) async fn slate_with(
-        &self,
-        request: &RankRequest,
-        size: usize,
-        hold_out: &HoldOut,
-        history: Option<v1::PromotionHistory>,
-    ) -> Slate {
-        match self.promote_with(request, size, hold_out, history).await {
-            Ok(ranking) => Slate::new(&ranking, size),
-            Err(error) => Slate { error: Some(error), ..Slate::new(&request.without_offers(), size) },
-        }
-    }
-
-    /// Does the same as [`Client::slate`], but returns the whole ranking or the error. Serve [`Ranking::top`] of the
-    /// result, in which every lift is paid for. At most the cluster's promoted share of the slate is promoted.
-    ///
-    /// # Errors
-    /// See [`Client::rank`] and [`Client::claim`]. You can still serve [`RankRequest::without_offers`].
-    #[boxed]
-    pub async fn promote(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Result<Ranking, CallError> {
-        self.promote_with(request, size, hold_out, None).await
-    }
-
-    pub(super) async fn promote_with(
-        &self,
-        request: &RankRequest,
-        size: usize,
-        hold_out: &HoldOut,
-        history: Option<v1::PromotionHistory>,
-    ) -> Result<Ranking, CallError> {
-        if size == 0 || request.candidates.is_empty() {
-            return Ok(request.without_offers());
-        }
-        let slate_length = size.min(request.candidates.len()).min(CANDIDATES_MAX) as u32;
-        let sent = v1::ScoreRequest { slate_length, history: history.clone(), ..request.sendable() };
-        let reply = self.score_unless_down(sent).await?;
-        let mut ranking = request.ranking(reply.offers);
-        let options = ClaimOptions {
-            slate_size: u32::try_from(ranking.top(size).len()).unwrap_or(u32::MAX),
-            promoted_recently: request.promoted_recently,
-            ..hold_out.claim_options(&request.listener_id)
-        };
-        let results = self.claim_offers_with(&ranking.moved_into(size), options, history).await?;
-        ranking.apply_claims(results);
-        Ok(ranking)
     }
 }

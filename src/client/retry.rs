@@ -30,9 +30,7 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duratio
 /// Kinds of calls by what a repeated one does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A score with slots: it may hand out tokens.
-    Placing,
-    /// A score without slots.
+    /// A request for offers. It changes nothing.
     Scoring,
     /// A claim. It hands out tokens, and the node may wait for an allowance first.
     Claiming,
@@ -51,12 +49,12 @@ pub(super) enum Kind {
 impl Kind {
     /// Whether a call without an answer may have changed something.
     pub(super) fn writes(self) -> bool {
-        matches!(self, Self::Placing | Self::Claiming | Self::Building | Self::Once | Self::Write | Self::Patient)
+        matches!(self, Self::Claiming | Self::Building | Self::Once | Self::Write | Self::Patient)
     }
 
     /// Whether a listener waits for the call. These calls are so frequent that their retries need a [`Budget`].
     pub(super) fn serves_listener(self) -> bool {
-        matches!(self, Self::Placing | Self::Scoring | Self::Claiming | Self::Building)
+        matches!(self, Self::Scoring | Self::Claiming | Self::Building)
     }
 }
 
@@ -118,11 +116,10 @@ impl Failure {
     }
 
     /// Whether a retry is safe.
-    pub(super) fn allows_retry(self, kind: Kind, lost_placements: bool) -> bool {
+    pub(super) fn allows_retry(self, kind: Kind) -> bool {
         match self {
             Self::NotSent | Self::Unusable | Self::Draining | Self::Full | Self::Busy(_) => true,
             Self::Unknown(_) => match kind {
-                Kind::Placing => lost_placements,
                 Kind::Claiming | Kind::Once => false,
                 Kind::Scoring | Kind::Building | Kind::Read | Kind::Write | Kind::Patient => true,
             },
@@ -282,21 +279,11 @@ mod tests {
         for (status, failure, (placing, repeatable)) in table {
             let seen = Failure::of(&status);
             assert_eq!(seen, failure, "{status:?}");
+            assert_eq!([Kind::Claiming, Kind::Once].map(|kind| seen.allows_retry(kind)), [placing; 2], "{status:?}");
             assert_eq!(
-                [Kind::Placing, Kind::Claiming, Kind::Once].map(|kind| seen.allows_retry(kind, false)),
-                [placing; 3],
-                "{status:?}"
-            );
-            assert_eq!(seen.allows_retry(Kind::Claiming, true), placing, "no option repeats a claim: {status:?}");
-            assert_eq!(
-                [Kind::Scoring, Kind::Read, Kind::Write].map(|kind| seen.allows_retry(kind, false)),
+                [Kind::Scoring, Kind::Read, Kind::Write].map(|kind| seen.allows_retry(kind)),
                 [repeatable; 3],
                 "{status:?}"
-            );
-            assert_eq!(
-                seen.allows_retry(Kind::Placing, true),
-                repeatable,
-                "an option allows lost placements: {status:?}"
             );
         }
     }

@@ -2,7 +2,7 @@
 
 use andante_macros::boxed;
 
-use super::{Client, error::CallError, itemized::ItemResult, retry::Kind, unsupported};
+use super::{Client, error::CallError, itemized::ItemResult, retry::Kind};
 use andante_api::{
     EVENTS_MAX,
     v1::{self, ReversalStatus, outcome_service_client::OutcomeServiceClient},
@@ -64,7 +64,7 @@ impl Client {
     pub async fn reverse_by_id(&self, placement_ids: Vec<String>, reason: &str) -> Result<Vec<Reversed>, CallError> {
         let request =
             |placement_ids| v1::ReverseRequest { tokens: Vec::new(), reason: reason.to_owned(), placement_ids };
-        self.reverse_each(&placement_ids, request).await.map_err(unsupported::explain_ids)
+        self.reverse_each(&placement_ids, request).await
     }
 
     async fn reverse_each<Play: Clone>(
@@ -79,7 +79,7 @@ impl Client {
                 Ok(response.map(|response| response.results))
             };
             let reversed: Result<Vec<Reversed>, _> = self.call_itemized(Kind::Write, batch, &request, send).await;
-            results.extend(reversed.map_err(|error| unsupported::explain_method(error, "reversals"))?);
+            results.extend(reversed?);
         }
         Ok(results)
     }

@@ -1,10 +1,10 @@
 //! A finished slate. Nothing here calls a node.
 
-use andante_api::v1::{Offer, Placement, ScoreRequest};
+use andante_api::v1::Placement;
 
 use super::{
     CallError,
-    ranking::{RankedTrack, Ranking, clamped},
+    ranking::{RankedTrack, Ranking},
 };
 
 /// The tracks to play, and what their promotion cost the listener.
@@ -24,31 +24,18 @@ pub struct Slate {
 }
 
 impl Slate {
-    /// The slate of this size. Call [`Ranking::apply_claims`] first.
-    pub fn new(ranking: &Ranking, size: usize) -> Self {
-        Self {
-            tracks: ranking.top(size).to_vec(),
-            displaced: ranking.displaced(size).into_iter().cloned().collect(),
-            held_out: ranking.held_out().cloned().collect(),
-            listener_cost: ranking.listener_cost(size),
-            error: None,
-        }
+    pub(super) fn unpromoted(tracks: Vec<RankedTrack>, error: Option<CallError>) -> Self {
+        Self { tracks, displaced: Vec::new(), held_out: Vec::new(), listener_cost: 0.0, error }
+    }
+
+    /// The slate of these tracks of a [`Ranking`], for [`History::record`](super::History::record). Call
+    /// [`Ranking::apply_claims`] first.
+    pub fn chosen(ranking: &Ranking, tracks: Vec<RankedTrack>) -> Self {
+        Self { held_out: ranking.held_out().cloned().collect(), ..Self::unpromoted(tracks, None) }
     }
 
     /// The placements of the promoted tracks, without hold-outs.
     pub fn placements(&self) -> impl Iterator<Item = &Placement> {
         self.tracks.iter().filter_map(|track| track.placement.as_ref()).filter(|placement| !placement.hold_out)
     }
-}
-
-/// Finishes the slate of a request with slots. It has all placements, and then the most relevant other tracks.
-pub(super) fn with_slots(request: &ScoreRequest, placements: &[Placement]) -> Vec<String> {
-    let listed = request.candidates.iter().map(|candidate| (&candidate.track_id, candidate.relevance));
-    let candidates = listed.chain(request.track_ids.iter().zip(request.relevances.iter().copied()));
-    let offer =
-        |placed: &Placement| Offer { track_id: placed.track_id.clone(), score: placed.score, ..Offer::default() };
-    let candidates = candidates.map(|(track_id, relevance)| (track_id, clamped(relevance)));
-    let ranking = Ranking::new(candidates, placements.iter().map(offer).collect());
-    let length = placements.len().max(request.slate_length as usize);
-    ranking.slate_with(length, |track| track.offer.is_some()).into_iter().map(|track| track.track_id.clone()).collect()
 }

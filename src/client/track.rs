@@ -3,7 +3,7 @@
 use andante_macros::boxed;
 use std::time::Duration;
 
-use super::{Client, error::CallError, retry::Kind, unsupported};
+use super::{Client, error::CallError, retry::Kind};
 use andante_api::v1::{self, track_service_client::TrackServiceClient};
 
 /// The shortest deadline of bulk work, which a busy node does slowly.
@@ -23,17 +23,16 @@ macro_rules! calls {
             let send = |service, request| async move {
                 TrackServiceClient::new(service).max_decoding_message_size(ANSWER_BYTES_MAX).$method(request).await
             };
-            let answer = self.call(Kind::$kind, self.deadlines.campaigns.max($shortest), &request, send).await;
-            answer.map_err(|error| unsupported::explain_method(error, "the track register"))
+            self.call(Kind::$kind, self.deadlines.campaigns.max($shortest), &request, send).await
         }
     )*};
 }
 
 impl Client {
     calls! {
-        /// Adds tracks to the register or changes them. The cluster must use feature level 5 or later.
+        /// Adds tracks to the register or changes them.
         put_tracks(Write, BULK, PutTracksRequest) -> PutTracksResponse;
-        /// Removes tracks from the register. The cluster must use feature level 5 or later.
+        /// Removes tracks from the register.
         remove_tracks(Write, BULK, RemoveTracksRequest) -> RemoveTracksResponse;
         /// The register's tracks with these ids or ISRCs.
         get_tracks(Read, Duration::ZERO, GetTracksRequest) -> GetTracksResponse;

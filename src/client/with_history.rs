@@ -39,21 +39,6 @@ impl WithHistory<'_> {
         self.client.build_own_slate_with(&self.completed(request), size, pinned, hold_out, self.promotions()).await
     }
 
-    /// See [`Client::slate`].
-    #[boxed]
-    pub async fn slate(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Slate {
-        self.client.slate_with(&self.completed(request), size, hold_out, self.promotions()).await
-    }
-
-    /// See [`Client::promote`].
-    ///
-    /// # Errors
-    /// The same as without a history.
-    #[boxed]
-    pub async fn promote(&self, request: &RankRequest, size: usize, hold_out: &HoldOut) -> Result<Ranking, CallError> {
-        self.client.promote_with(&self.completed(request), size, hold_out, self.promotions()).await
-    }
-
     /// See [`Client::rank`].
     ///
     /// # Errors

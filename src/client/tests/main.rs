@@ -6,7 +6,6 @@ mod hold_outs;
 mod offers;
 mod outages;
 mod own_slates;
-mod pins;
 mod reversals;
 mod scripted;
 mod slates;
@@ -28,8 +27,7 @@ use andante_api::{
     },
 };
 use andante_client::{
-    BatcherConfig, CallError, Client, ClientConfig, Deadlines, Incomplete, OutcomeBatcher, Reported, Reread,
-    ScoreRetries, SendError,
+    BatcherConfig, CallError, Client, ClientConfig, Deadlines, Incomplete, OutcomeBatcher, Reported, Reread, SendError,
 };
 use andante_env::{CallerEnv, Clock};
 use andante_virtual_time::{PipeListener, caller_env};

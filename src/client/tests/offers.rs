@@ -9,9 +9,7 @@ use andante_api::{
         Placement, ScoreRequest, ScoreResponse,
     },
 };
-use andante_client::{
-    CallError, ClaimOptions, Client, ClientConfig, Deadlines, RankRequest, Ranking, ScoreRetries, event,
-};
+use andante_client::{CallError, ClaimOptions, Client, ClientConfig, Deadlines, RankRequest, Ranking, event};
 use andante_virtual_time::caller_env;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
