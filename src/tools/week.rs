@@ -1,4 +1,4 @@
-//! The days that backtest, market and demo play: listeners sleep at night.
+//! The days that the market and the demo play: listeners sleep at night.
 
 use andante_campaign::traffic::{HOURS, Shape};
 

@@ -3,7 +3,6 @@
 //! It has the tests that need other programs, root, released programs or outside data, the long scenarios with faults,
 //! the large markets and the timed tests. A test that lacks something calls [`andante_testkit::skip`].
 
-mod backtest;
 mod browser;
 mod clients;
 #[path = "../common/mod.rs"]

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{BuildSlateRequest, DeleteCampaignRequest, Offer, OutcomeStatus, Placement};
-use andante_client::{BatcherConfig, CallError, Client, ClientConfig, Incomplete, OutcomeBatcher, ScoreRetries};
+use andante_client::{BatcherConfig, CallError, Client, ClientConfig, OutcomeBatcher};
 use andante_cluster::env::{Clock as _, SystemClock};
 use anyhow::bail;
 use futures::{StreamExt as _, stream};
@@ -73,8 +73,7 @@ impl Load {
     pub async fn prepare(options: &Options) -> anyhow::Result<Self> {
         let Options { client, connections, mix, length, warm_up, .. } = options;
         // A retried score would count as one request and cost as much as two.
-        let score_retries = ScoreRetries { incomplete: Incomplete::Accept, ..client.score_retries };
-        let config = ClientConfig { score_retries, ..client.clone() };
+        let config = ClientConfig { accepts_incomplete: true, ..client.clone() };
         let connect = |_| {
             let client = Client::production(config.clone())?;
             anyhow::Ok(Connection { outcomes: OutcomeBatcher::new(client.clone(), BatcherConfig::default()), client })
@@ -129,7 +128,7 @@ impl Load {
             incomplete: scores.incomplete,
             offers: scores.offers,
             claims: (self.mix.flow == Flow::Offers).then(|| ClaimFigures::of(claims)),
-            placements: scores.placements + claims.placements,
+            placements: claims.placements,
             billed: *billed,
             latency: Latency::of(&scores.latency_micros),
             by_second: micros_by_second.iter().map(Latency::of).collect(),
@@ -180,7 +179,7 @@ impl Measurement {
             self.count(due, &result, |counts, reply, latency| counts.scores.add_reply(reply, latency));
             let Ok(reply) = result else { return Ok(()) };
             let chosen = best_offers(&relevances, reply.offers, self.mix.placements as usize);
-            if chosen.is_empty() { reply.placements } else { self.claim(client, &chosen, due >= self.start).await }
+            if chosen.is_empty() { Vec::new() } else { self.claim(client, &chosen, due >= self.start).await }
         };
         let billed = report(outcomes, &self.mix, number, placements).await;
         if due >= self.start {
@@ -222,7 +221,7 @@ impl Measurement {
     }
 }
 
-/// Reports a share of the placements as billable streams. Unless they fill slots, the others are reported as skipped.
+/// Reports a share of the placements as billable streams. The others are reported as skipped.
 /// Returns how many were billed.
 async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: Vec<Placement>) -> u64 {
     let mut receipts = Vec::new();
@@ -230,12 +229,7 @@ async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: V
         // The reported placements are spread evenly. With a share of 0.5, every second one is reported.
         let position = (number * u64::from(mix.placements) + slot as u64) as f64;
         let bills = ((position + 1.0) * mix.reported).floor() > (position * mix.reported).floor();
-        let event = match (mix.flow, bills) {
-            (Flow::Slate | Flow::Offers, true) => Event::end_of_play(MIN_STREAM_MS),
-            (Flow::Slate | Flow::Offers, false) => Event::end_of_play(SKIPPED_AFTER_MS),
-            (_, true) => Event::stream(MIN_STREAM_MS),
-            (_, false) => continue,
-        };
+        let event = Event::end_of_play(if bills { MIN_STREAM_MS } else { SKIPPED_AFTER_MS });
         // A cluster that cannot keep up with the reports shows in the number of billed plays.
         receipts.extend(outcomes.send(event.for_token(&placement.token)).ok());
     }

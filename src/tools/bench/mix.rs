@@ -34,9 +34,9 @@ pub struct Mix {
     pub flow: Flow,
     /// The form of a request's candidates.
     pub lists: Lists,
-    /// The slots that a request asks for, or the offers that it claims. A preview ignores this.
+    /// The most offers that a request claims. A finished slate ignores this.
     pub placements: u32,
-    /// The slate length that a request states, or 0 for none.
+    /// The slate length that a request states.
     pub slate_length: u32,
     /// Share of the placements that are reported as billable streams.
     pub reported: f64,
@@ -48,18 +48,17 @@ pub struct Mix {
 
 impl Mix {
     /// The mix that the benchmarks in the manual use. There are 2,000 campaigns, and 20 of a request's 50 candidates
-    /// have one. A request wants five placements, and half of them bill.
+    /// have one. A slate has ten tracks, and half of its placements bill.
     pub fn standard(name: &str, flow: Flow) -> Self {
-        let lists = flow.usual_lists();
         let name = name.into();
         Self {
             campaigns: 2_000,
             candidates: 50,
             promoted: 20,
             flow,
-            lists,
+            lists: Lists::Packed,
             placements: 5,
-            slate_length: 0,
+            slate_length: 10,
             reported: 0.5,
             name,
             seed: 1,
@@ -112,7 +111,6 @@ impl Mix {
             surface: SURFACES[rng.random_range(0..SURFACES.len())].into(),
             market: MARKETS[rng.random_range(0..MARKETS.len())].into(),
             offers: self.flow == Flow::Offers,
-            slots: if self.flow == Flow::Slots { self.placements } else { 0 },
             slate_length: self.slate_length,
             ..candidates
         }
@@ -127,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_request_has_as_many_promoted_tracks_as_asked_for_and_comes_again_with_its_number() {
-        let mix = Mix { campaigns: 20, ..Mix::standard("b", Flow::Slots) };
+        let mix = Mix { campaigns: 20, lists: Lists::Candidates, ..Mix::standard("b", Flow::Slate) };
         let tracks: BTreeSet<String> = mix.specs(1).into_iter().flat_map(|spec| spec.track_ids).collect();
         assert_eq!(tracks.len(), 100);
         for number in 0..100 {
@@ -140,14 +138,8 @@ mod tests {
     }
 
     #[test]
-    fn all_flows_ask_for_the_same_candidates() {
-        let [offers, slots, preview] =
-            [Flow::Offers, Flow::Slots, Flow::Preview].map(|flow| Mix::standard("b", flow).request(3));
-        assert_eq!([&offers, &slots, &preview].map(|one| (one.offers, one.slots)), [(true, 0), (false, 5), (false, 0)]);
-        assert_eq!(slots.candidates, preview.candidates);
-        let slate = Mix { slate_length: 10, ..Mix::standard("b", Flow::Offers) }.request(3);
-        assert_eq!((offers.slate_length, slate), (0, ScoreRequest { slate_length: 10, ..offers.clone() }));
-        let listed = slots.candidates.into_iter().map(|candidate| (candidate.track_id, candidate.relevance));
-        assert!(offers.candidates.is_empty() && listed.eq(offers.track_ids.into_iter().zip(offers.relevances)));
+    fn both_flows_ask_for_the_same_candidates() {
+        let [offers, slate] = [Flow::Offers, Flow::Slate].map(|flow| Mix::standard("b", flow).request(3));
+        assert_eq!(offers, ScoreRequest { offers: true, ..slate });
     }
 }

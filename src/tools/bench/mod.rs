@@ -52,13 +52,6 @@ pub enum Progress<'a> {
     Measured(&'a Trial),
 }
 
-/// Returns the cluster's feature level if it is too low for offers. A cluster that does not report its level to this
-/// caller is assumed to support them.
-pub async fn level_without_offers(config: &ClientConfig) -> Option<u32> {
-    let status = Client::production(config.clone()).ok()?.cluster_status().await.ok()?;
-    Some(status.feature_level).filter(|level| (1..andante_base::feature::OFFERS).contains(level))
-}
-
 /// Returns the name of a campaign that no benchmark has created, if the cluster has one.
 ///
 /// # Errors

@@ -1,7 +1,6 @@
-//! The ways to call Score, and the choice of the offers to claim.
+//! The ways to get placements, and the choice of the offers to claim.
 
 use andante_api::v1::{Candidate, ClaimRequest, Offer, ScoreRequest};
-use andante_client::Ranking;
 use serde::Serialize;
 
 /// How a caller gets its placements.
@@ -12,10 +11,6 @@ pub enum Flow {
     Slate,
     /// Ask for offers, claim the best ones, and end each play with a last report.
     Offers,
-    /// Let Andante choose the placements.
-    Slots,
-    /// Ask only for scores. Nothing is placed or billed.
-    Preview,
 }
 
 /// The form in which a request carries its candidates.
@@ -26,16 +21,6 @@ pub enum Lists {
     Packed,
     /// One message for each candidate.
     Candidates,
-}
-
-impl Flow {
-    /// The form of the candidates that callers of this flow usually send.
-    pub fn usual_lists(self) -> Lists {
-        match self {
-            Self::Slate | Self::Offers => Lists::Packed,
-            Self::Slots | Self::Preview => Lists::Candidates,
-        }
-    }
 }
 
 impl Lists {
@@ -63,10 +48,11 @@ pub fn relevances(request: &ScoreRequest) -> Vec<f64> {
 /// The `count` offers with the highest relevance × (1 + score). An offer is left out if it only protects a track, or if
 /// the request does not have its position.
 pub fn best_offers(relevances: &[f64], mut offers: Vec<Offer>, count: usize) -> Vec<Offer> {
-    offers.retain(|offer| !offer.protects);
-    let candidate = |offer: &Offer| Some((offer.track_id.clone(), *relevances.get(offer.candidate as usize)?));
-    let candidates: Vec<_> = offers.iter().filter_map(candidate).collect();
-    Ranking::new(candidates, offers).offers_in(count)
+    offers.retain(|offer| !offer.protects && (offer.candidate as usize) < relevances.len());
+    let lifted = |offer: &Offer| relevances[offer.candidate as usize] * (1.0 + offer.score);
+    offers.sort_by(|one, other| lifted(other).total_cmp(&lifted(one)));
+    offers.truncate(count);
+    offers
 }
 
 /// The request that claims these offers.

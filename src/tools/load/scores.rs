@@ -36,8 +36,6 @@ pub struct Scores {
     pub incomplete_by_reason: BTreeMap<&'static str, u64>,
     /// Offers in all replies.
     pub offers: u64,
-    /// Placements in all replies.
-    pub placements: u64,
     /// Latencies of the answered requests.
     pub latency_micros: Histogram<u64>,
 }
@@ -51,7 +49,6 @@ impl Default for Scores {
             incomplete: 0,
             incomplete_by_reason: BTreeMap::new(),
             offers: 0,
-            placements: 0,
             latency_micros: latency_histogram(),
         }
     }
@@ -61,7 +58,6 @@ impl Scores {
     /// Counts a reply.
     pub fn add_reply(&mut self, reply: &ScoreResponse, latency: Duration) {
         self.offers += reply.offers.len() as u64;
-        self.placements += reply.placements.len() as u64;
         self.add_answer(reply.coverage.as_ref(), latency);
     }
 

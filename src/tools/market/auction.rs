@@ -24,7 +24,7 @@ impl Field {
         let Self { organic, tracks, relevances, room, .. } = self;
         let room = *room;
         let is_barred = &|_, _: &Cell| false;
-        AuctionRequest { query, organic, tracks, relevances, room, is_barred, is_dry_run: false, explains: false }
+        AuctionRequest { query, organic, tracks, relevances, room, is_barred, explains: false }
     }
 }
 
@@ -45,9 +45,9 @@ impl SlateAuction {
             let relevance = field.relevances[position as usize];
             for (entry, cell) in (0..).zip(cells) {
                 if field.organic.contains(position, relevance) {
-                    cell.pass_organic(query, track, false);
+                    cell.pass_organic(query, track);
                 } else {
-                    let _why_not = auction.bid(query, cell, (position, entry), (track, relevance), false);
+                    let _why_not = auction.bid(query, cell, (position, entry), (track, relevance));
                 }
             }
         }

@@ -20,13 +20,9 @@ use std::{
 
 use andante_actor::{
     Executor, TimerQueue,
-    cell::{Cell, CellSettings, ClaimRefused, FrequencyCap, LocalShard, ScoreQuery, TakeRefused, Taken},
+    cell::{Cell, CellSettings, ClaimRefused, FrequencyCap, LocalShard, ScoreQuery, Taken},
 };
-use andante_base::{
-    calendar,
-    feature::{self, FEATURE_LEVEL},
-    settings::Settings,
-};
+use andante_base::{calendar, commands, records::SurfaceList, settings::Settings};
 use andante_campaign::{
     book::{Book, CampaignState, Effect},
     controller::{
@@ -131,7 +127,6 @@ impl Cluster {
         let keys: Vec<u64> = campaigns.map(create).collect::<Result<_, _>>()?;
         let node = |position| {
             let shard = LocalShard::new(ShardId(0), settings.tick_ms);
-            shard.set_level(FEATURE_LEVEL);
             if position == LEADER {
                 shard.lead();
             } else {
@@ -249,7 +244,7 @@ impl Cluster {
         let mut spec = Spec::clone(&self.state(campaign).spec);
         change(&mut spec);
         let update = Update { spec: Some(spec), now_ms: self.now_ms, ..Update::default() };
-        self.apply(feature::settings_change(FEATURE_LEVEL, update));
+        self.apply(commands::owner_command(None, None, commands::settings_change(update)));
         let state = self.state(campaign);
         let (replicas, others) = self.by_replica();
         replicas.iter().for_each(|node| node.cells[campaign].publish_settings(state));
@@ -267,14 +262,6 @@ impl Cluster {
 
     pub(super) fn exchanged(&self) -> Exchange {
         self.exchange
-    }
-
-    /// Takes a token for a request that came to this node. Like the router, it asks the leader if the node has none.
-    pub(super) fn take(&mut self, node: usize, campaign: usize, query: &ScoreQuery) -> Option<Taken> {
-        match self.cell(node, campaign).take(query) {
-            Err(TakeRefused::AtLeader) => self.ask_leader(node, campaign, |cell, _| cell.take_for_peer(query)?.ok()),
-            taken => taken.ok(),
-        }
     }
 
     /// Makes one attempt to claim an offer at this node. Like the router, it asks the leader if the node has no token.
@@ -480,7 +467,7 @@ impl Cluster {
         }
         if !outcomes.is_empty() {
             self.nodes[LEADER].shard.usual_skips().stamp(&mut outcomes);
-            self.apply(feature::outcomes(FEATURE_LEVEL, outcomes, self.now_ms));
+            self.apply(command::Kind::Settle(commands::settle(outcomes, self.now_ms, &SurfaceList::default())));
             self.book
                 .last_effects()
                 .played
@@ -499,7 +486,7 @@ impl Cluster {
         let actor = self.actors[position].get_or_insert_with(|| {
             self.epoch += 1;
             let today = calendar::today(&self.book, campaign, at.now_ms);
-            let time = StepTime { now_ms: at.now_ms, shard_time_ms, today, open_max: cell.shard.open_allowances_max() };
+            let time = StepTime { now_ms: at.now_ms, shard_time_ms, today };
             let holder = Holder { boot_id: self.leader_boot_id, ..holder(LEADER, self.epoch) };
             let pacer = restore_pacer(campaign, self.week.clone());
             let controller = Controller::new(time, campaign, pacer, holder, self.settings.allowance_life_max_ms);

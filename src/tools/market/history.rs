@@ -1,7 +1,7 @@
 //! Gives the cluster of a market with shocks a past, in which it has learned how the service usually reports.
 
 use andante_actor::cell::{OptInAccess, ScoreQuery};
-use andante_campaign::{proto::Spec, score::Intent};
+use andante_campaign::proto::Spec;
 
 use super::{
     DAY_MS, Shocks,
@@ -56,11 +56,11 @@ fn query(now_ms: u64) -> ScoreQuery<'static> {
         listener: 0,
         surface: 0,
         market: *b"GB",
-        intent: Intent::Offers,
+        is_dry_run: false,
         typical_relevance: 1.0,
         history: None,
         skip_margin: 1.0,
-        opt_ins: OptInAccess::NoSlate,
+        opt_ins: OptInAccess::NoLimit,
         seed: 0,
     }
 }

@@ -1,15 +1,13 @@
 //! Plays a market in which campaigns of all sizes compete for listeners. Some of them promote the same tracks.
 //!
-//! Callers send a hundred candidates in each request. A caller either ranks them with the offers and claims those in its
-//! slate, or asks for ten slots. Each surface has its own scale of relevance.
+//! Callers send a hundred candidates in each request. They get a finished slate. Each surface has its own scale of relevance.
 //!
-//! - `world` generates the campaigns, the requests and the outcomes, or takes them from a `recording`. For a market with a
-//!   slate length, `survey` draws the campaigns.
+//! - `world` generates the campaigns, the requests and the outcomes, or takes them from a `recording`.
+//!   `survey` draws the campaigns.
 //! - `situation` makes labels and rankers depart from the ideal.
 //! - `shocks` disturb requests and reports after a calm `history`, and `resilience` judges the result.
 //! - `visit` is the caller's side: it builds slates from the candidates and the offers.
 //! - `offline` plays them in simulated time, on the `cluster` and the `auction` that stand in for the nodes.
-//! - `live` plays the same on a real cluster.
 //! - `record` holds what the callers saw, and `report` sums it up. `allocation` compares the slates with those without
 //!   promotion, and with the `optimum`. `sweep` compares several limits on listener cost.
 
@@ -17,7 +15,6 @@ mod allocation;
 mod auction;
 mod cluster;
 mod history;
-mod live;
 mod offline;
 mod optimum;
 mod record;
@@ -35,9 +32,7 @@ use std::sync::{Arc, atomic::AtomicU64};
 
 use andante_campaign::{listener_cost::DISPLACED_SHARE_DEFAULT, traffic::HOUR_MS};
 
-use crate::backtest::KnownWeek;
 pub use allocation::{Allocation, CampaignResult, ListenerShare, PopularityClass, SurfaceResult};
-pub use live::run_live;
 pub use offline::run;
 pub use recording::{
     COLUMN_NAMES, Columns, Contents, Naming, RECORDING_BYTES_MAX, Recording, RequestReader, SHEET_CAMPAIGNS_MAX,
@@ -59,15 +54,21 @@ pub const FLIGHT_MIN_MS: u64 = 10_000;
 /// The longest flight.
 pub const FLIGHT_MAX_MS: u64 = 31 * DAY_MS;
 
-/// The placements that a caller with slots asks for.
-const SLOTS: u32 = 10;
+/// What the cluster knows of the market's week before the flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum KnownWeek {
+    /// Expect a typical week, as a cluster's first campaign does.
+    Typical,
+    /// Expect the market's own hourly traffic, as if earlier campaigns had seen it.
+    Learned,
+}
 
 /// The options of a market.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Campaigns.
     pub campaigns: usize,
-    /// The plays that the smallest and the largest budget pay for. By default the largest grow with the requests.
+    /// The plays that the smallest and the largest budget pay for. By default they depend on the traffic.
     pub plays: Option<[u64; 2]>,
     /// The length of all flights. Traffic is even in a flight that is shorter than a day.
     pub flight_ms: u64,
@@ -81,8 +82,6 @@ pub struct Options {
     pub rescale: f64,
     /// The nodes of an offline cluster. Each request goes to a random one, and the first one runs the actors.
     pub nodes: usize,
-    /// Whether callers ask for slots instead of offers.
-    pub slots: bool,
     /// How callers report their placements.
     pub reports: Reports,
     /// The share of the tracks that listeners skip nine times in ten. If it is above 0, they skip the others once in ten.
@@ -91,11 +90,11 @@ pub struct Options {
     pub edits: bool,
     /// Whether the first request has no relevance for promoted tracks, and a hundred later ones have extreme relevances.
     pub odd_input: bool,
-    /// The length of the callers' slates. Callers then pay only for tracks that a boost has moved into the slate, and the
-    /// campaigns are drawn from the head, the middle and the tail of the tracks.
-    pub slate_length: Option<u32>,
-    /// Whether callers keep that length to themselves, as those of earlier releases do.
-    pub withholds_length: bool,
+    /// The length of the callers' slates.
+    pub slate_length: u32,
+    /// Whether budgets have all sizes, each with as many tracks as it needs, and some campaigns come in equal pairs. By
+    /// default, a campaign has one or two tracks of its own, from the head, the middle or the tail.
+    pub all_sizes: bool,
     /// Whether the first candidates of each recorded request are the caller's own slate.
     pub own_slates: bool,
     /// The share of a recording's slates whose listener gets to the promoted tracks.
@@ -110,9 +109,9 @@ pub struct Options {
     pub displaced_share_limit: f64,
     /// Whether an offline cluster keeps campaigns from displacing each other's tracks.
     pub protects_rivals: bool,
-    /// How labels or rankers depart from the ideal, in an offline market with a slate length.
+    /// How labels or rankers depart from the ideal.
     pub situation: Option<Situation>,
-    /// What disturbs an offline market with a slate length. Its budgets then need at most a quarter of their opportunities.
+    /// What disturbs the market. Its budgets then need at most a quarter of their opportunities.
     pub shocks: Option<Shocks>,
     /// The share of the artists that are opted in, in an offline cluster. An artist has five tracks.
     pub opt_ins: f64,
@@ -164,14 +163,13 @@ impl Default for Options {
             known_week: KnownWeek::Learned,
             rescale: 1.0,
             nodes: 1,
-            slots: false,
             opt_ins: 0.0,
             reports: Reports::Mixed,
             disliked: 0.0,
             edits: false,
             odd_input: false,
-            slate_length: None,
-            withholds_length: false,
+            slate_length: 10,
+            all_sizes: false,
             own_slates: false,
             reached: 1.0,
             organic_depth: 0,

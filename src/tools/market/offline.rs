@@ -7,33 +7,30 @@ use std::{
 
 use andante_actor::{
     auction::{Auction, Refused},
-    cell::{BidContext, ClaimRefused, OptInAccess, PricedScore, ScoreQuery, Taken, WaitingClaim},
+    cell::{ClaimRefused, OptInAccess, ScoreQuery, Taken, WaitingClaim},
 };
 use andante_api::v1::ClaimStatus;
 use andante_campaign::{
-    explain::LostReason,
-    guardrails::{History, max_placements},
+    guardrails::History,
     listener_cost::{CostMeter, Limits, Usage},
     markets::typical_shape,
-    merge::{Bid, Selection, chance},
+    merge::{Bid, chance},
     proto::Kind,
     relevance::SourceScale,
-    score::Intent,
     slate::Organic,
     token::surface_hash,
     traffic::HOUR_MS,
 };
 
 use super::{
-    OptIns, Options, Report, SLOTS, START_MS, Situation,
+    KnownWeek, OptIns, Options, Report, START_MS, Situation,
     auction::{Field, SlateAuction},
     cluster::{Cluster, Placed},
     history,
     record::{Placement, Record},
-    visit::{Candidate, Request, Slate, Visit},
+    visit::{Candidate, Slate, Visit},
     world::{Fate, Milestone, World},
 };
-use crate::backtest::KnownWeek;
 
 /// The time after the flights in which the last outcomes arrive and the last allowances close.
 const AFTER_FLIGHT_MS: u64 = 4 * HOUR_MS;
@@ -100,7 +97,7 @@ struct Draft {
     offered: Option<(usize, f64)>,
     /// The placements so far, each with its token and its time.
     placed: Vec<(Bid, Taken, u64)>,
-    /// The auction, if the request had a slate length.
+    /// The auction, once the request is scored.
     auction: Option<SlateAuction>,
 }
 
@@ -164,7 +161,7 @@ impl<'a> Market<'a> {
         });
         let (slates, cost) = self.measured;
         let measured_cost = (slates > 0).then(|| cost / slates as f64);
-        Report { exchange: Some(self.cluster.exchanged()), measured_cost, opt_ins, ..report }
+        Report { exchange: self.cluster.exchanged(), measured_cost, opt_ins, ..report }
     }
 
     fn reach(&mut self, at_ms: u64, milestone: Milestone) {
@@ -256,24 +253,19 @@ impl<'a> Market<'a> {
             history: None,
             surface: surface_hash(&self.world.surfaces[request.surface]),
             market: request.market,
-            intent: if self.options.slots { Intent::Slots } else { Intent::Offers },
+            is_dry_run: false,
             typical_relevance: scale.learn(request.relevances()),
             skip_margin: self.cluster.skip_margin(),
-            opt_ins: OptInAccess::NoSlate,
+            opt_ins: OptInAccess::NoLimit,
             seed,
         };
-        let unit = self.record.unit(request, query.typical_relevance);
-        let withholds_length = self.options.situation.is_some_and(|of| of.withholds_length(self.options.seed, request));
+        let unit = self.record.unit(request);
         let (claims, placed) = Default::default();
         let stored = || self.histories.get(&request.listener).cloned().unwrap_or_default();
         let history = self.options.sends_history.then(stored);
         let mut draft =
             Draft { visit, node, source, query, history, unit, claims, offered: None, placed, auction: None };
-        if self.world.slate_rule().length > 0 && !withholds_length {
-            self.score_with_length(&mut draft);
-        } else {
-            self.score_without_length(&mut draft);
-        }
+        self.score(&mut draft);
         draft
     }
 
@@ -281,7 +273,7 @@ impl<'a> Market<'a> {
         self.options.cost_limit.map(|cost| Limits { cost, displaced_share: self.options.displaced_share_limit })
     }
 
-    fn score_with_length(&mut self, draft: &mut Draft) {
+    fn score(&mut self, draft: &mut Draft) {
         let request = &draft.visit.request;
         let node = draft.node;
         let relevances: Vec<f64> = request.relevances().collect();
@@ -305,7 +297,7 @@ impl<'a> Market<'a> {
                 .map(|candidate| self.world.track_keys[candidate.track as usize])
                 .collect(),
             cells: request.candidates.iter().map(cells).collect(),
-            room: if self.options.slots { organic.length().min(SLOTS as usize) } else { organic.length() },
+            room: organic.length(),
             organic,
             relevances,
         };
@@ -324,9 +316,9 @@ impl<'a> Market<'a> {
         }
     }
 
-    /// Whether the rankers choose among offers. Otherwise a node finishes each slate whose length it knows.
+    /// Whether the rankers choose among offers. Otherwise a node finishes each slate .
     fn has_selective_rankers(&self) -> bool {
-        self.options.situation == Some(Situation::SelectiveRankers) && !self.options.slots
+        self.options.situation == Some(Situation::SelectiveRankers)
     }
 
     /// The same bid, with the position of its campaign instead of its key.
@@ -334,18 +326,13 @@ impl<'a> Market<'a> {
         Bid { campaign: self.cluster.position(bid.campaign) as u64, ..*bid }
     }
 
-    /// Takes the tokens of slots at once, and begins the claims of a finished slate.
+    /// Begins the claims of a finished slate.
     fn ask_for_tokens(&mut self, draft: &mut Draft, winners: &[Bid]) {
         for winner in winners {
             draft.auction.iter_mut().for_each(|auction| auction.count_waiting(&draft.query, winner));
             let bid = self.by_position(winner);
-            if !self.options.slots {
-                self.cluster.cell(draft.node, bid.campaign as usize).traffic().won();
-                draft.claims.push((bid, None));
-            } else if !self.take(draft, &bid) {
-                let refused = Refused { campaign: winner.campaign, is_capped: false };
-                draft.auction.iter_mut().for_each(|auction| auction.refused.push(refused));
-            }
+            self.cluster.cell(draft.node, bid.campaign as usize).traffic().won();
+            draft.claims.push((bid, None));
         }
     }
 
@@ -396,55 +383,6 @@ impl<'a> Market<'a> {
         }
     }
 
-    fn score_without_length(&mut self, draft: &mut Draft) {
-        let request = &draft.visit.request;
-        let node = draft.node;
-        let limits = self.limits();
-        let ceiling = self.sources.entry(draft.source).or_default().meter.ceiling(limits);
-        let cutoff = limits.map_or(0.0, |_| request.cutoff(self.world.slate_length()));
-        let context = BidContext { cutoff, ceiling, ..BidContext::OPEN };
-        let offers = self.offers(node, request, &draft.query_at(draft.query.now_ms), context);
-        let candidates = request.candidates.len();
-        let mut selection;
-        if self.options.slots {
-            let slots = SLOTS.min(self.world.slate_length() as u32);
-            selection = Selection::new(candidates, offers, max_placements(slots, candidates, 1.0));
-            self.fill_slots(&mut selection, draft);
-        } else {
-            selection = Selection::for_ranker(candidates, offers, candidates);
-            let mut offers = selection.winners();
-            for offer in &mut offers {
-                let cell = self.cluster.cell(node, offer.campaign as usize);
-                cell.traffic().offered();
-                offer.score = offer.score.min(cell.view().ceiling(context));
-            }
-            let wanted = request.to_claim(self.world.claiming(), offers, |offer| (offer.candidate, offer.score));
-            draft.claims.extend(wanted.into_iter().map(|offer| (offer, None)));
-        }
-        for offer in selection.losers() {
-            let reason = if selection.is_shared(offer) { LostReason::SharedTrack } else { LostReason::NoSlot };
-            self.cluster.cell(node, offer.campaign as usize).traffic().lost(reason);
-        }
-    }
-
-    /// Takes a token for each winner. If a winner has none, the next best offer wins.
-    fn fill_slots(&mut self, selection: &mut Selection, draft: &mut Draft) {
-        loop {
-            let offers = selection.winners();
-            if offers.is_empty() {
-                return;
-            }
-            offers.iter().filter(|offer| !self.take(draft, offer)).for_each(|offer| selection.refuse(offer));
-        }
-    }
-
-    /// Fills a slot. Returns whether the campaign had a token.
-    fn take(&mut self, draft: &mut Draft, offer: &Bid) -> bool {
-        let now_ms = draft.query.now_ms;
-        let token = self.cluster.take(draft.node, offer.campaign as usize, &draft.query_at(now_ms));
-        token.inspect(|token| self.place(draft, (*offer, *token, now_ms))).is_some()
-    }
-
     fn place(&self, draft: &mut Draft, placed @ (bid, _, at_ms): (Bid, Taken, u64)) {
         let key = self.cluster.cell(draft.node, bid.campaign as usize).key;
         draft.history.iter_mut().for_each(|history| history.add(key, at_ms));
@@ -479,12 +417,7 @@ impl<'a> Market<'a> {
     fn finish(&mut self, draft: &Draft) -> Slate {
         let request = &draft.visit.request;
         let played: Vec<Bid> = draft.placed.iter().map(|(offer, ..)| *offer).collect();
-        // The caller plays a slot's track whatever its score.
-        let boost = |offer: &Bid| (offer.candidate, if self.options.slots { f64::INFINITY } else { offer.score });
-        let tracks = match &draft.auction {
-            Some(auction) => auction.slate(&played),
-            None => request.slate(self.world.slate_length(), played.iter().map(boost)),
-        };
+        let tracks = draft.auction.as_ref().expect("the request is scored").slate(&played);
         let mut paid = Vec::new();
         for &(offer, token, at_ms) in &draft.placed {
             let campaign = offer.campaign as usize;
@@ -509,25 +442,5 @@ impl<'a> Market<'a> {
             }
         }
         Slate { tracks, paid }
-    }
-
-    /// The bids of one node's cells for a request without a slate length.
-    fn offers(&mut self, node: usize, request: &Request, query: &ScoreQuery, context: BidContext) -> Vec<Bid> {
-        let mut offers = Vec::new();
-        for (candidate, &Candidate { track, relevance, .. }) in (0..).zip(&request.candidates) {
-            for &campaign in &self.world.promoted[track as usize] {
-                let cell = self.cluster.cell(node, campaign);
-                let track = self.world.track_keys[track as usize];
-                self.record.opportunity(campaign, query.value(cell.key, track, relevance));
-                if let Ok(PricedScore { score, price_micros }) =
-                    cell.bid_without_slate(query, context, (track, relevance), false)
-                {
-                    let campaign = campaign as u64;
-                    let chance = chance(query.seed, cell.key);
-                    offers.push(Bid { candidate, entry: 0, campaign, score, price_micros, chance });
-                }
-            }
-        }
-        offers
     }
 }

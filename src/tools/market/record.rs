@@ -1,4 +1,4 @@
-//! What the callers of a market saw, offline or live.
+//! What the callers of a market saw.
 
 use andante_campaign::{forecast::Interval, proto::Kind, traffic::HOUR_MS};
 
@@ -98,25 +98,20 @@ impl<'a> Record<'a> {
         self.hours[hour] += 1;
     }
 
-    /// The relevance that has the value 1 in a request. It is the slate's cutoff if the request has a slate length, and
-    /// otherwise the typical relevance.
-    pub(super) fn unit(&self, request: &Request, typical_relevance: f64) -> f64 {
-        match self.world.slate_rule().length {
-            0 => typical_relevance,
-            length => request.cutoff(length).max(f64::MIN_POSITIVE),
-        }
+    /// The relevance that has the value 1 in a request, which is its slate's cutoff.
+    pub(super) fn unit(&self, request: &Request) -> f64 {
+        request.cutoff(self.world.slate_length()).max(f64::MIN_POSITIVE)
     }
 
-    /// Counts the opportunities of a request with their plain values. A track in a slate of known length is none.
+    /// Counts the opportunities of a request with their plain values. A track in the slate is none.
     pub(super) fn opportunities(&mut self, request: &Request, unit: f64) {
         let world = self.world;
-        let limit = if world.slate_rule().length > 0 { unit } else { f64::INFINITY };
-        for candidate in request.candidates.iter().filter(|candidate| candidate.relevance < limit) {
+        for candidate in request.candidates.iter().filter(|candidate| candidate.relevance < unit) {
             world.owners(request, candidate.track).for_each(|at| self.opportunity(at, candidate.relevance / unit));
         }
     }
 
-    pub(super) fn opportunity(&mut self, campaign: usize, value: f64) {
+    fn opportunity(&mut self, campaign: usize, value: f64) {
         self.tallies[campaign].seen.push(value as f32);
     }
 

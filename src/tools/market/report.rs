@@ -38,7 +38,7 @@ pub struct Report {
     pub hours: Vec<HourShare>,
     /// Most by which the two differ.
     pub hour_gap: f64,
-    /// The opportunities that were lost, by reason. A live market does not know them.
+    /// The opportunities that were lost, by reason.
     pub lost: Vec<Lost>,
     /// Placements.
     pub placements: u64,
@@ -55,9 +55,9 @@ pub struct Report {
     pub daily_cap_used: Option<f64>,
     /// Listener cost, net gain, and who got the placements.
     pub allocation: Allocation,
-    /// The work between the nodes. A live market does not know it.
-    pub exchange: Option<Exchange>,
-    /// The listener cost as the nodes have measured it. It is known in an offline market with a slate length.
+    /// The work between the nodes.
+    pub exchange: Exchange,
+    /// The listener cost as the nodes have measured it.
     pub measured_cost: Option<f64>,
     /// What the opt-ins got, if there are any. Delivery and gain count only the other campaigns.
     pub opt_ins: Option<OptIns>,
@@ -188,7 +188,7 @@ impl Report {
             progress: record.samples.iter().map(|(at_ms, balances)| progress(record, *at_ms, balances)).collect(),
             daily_cap_used: world.options.daily_cap.map(|_| daily_cap_used(record)),
             allocation,
-            exchange: None,
+            exchange: Exchange::default(),
             measured_cost: None,
             opt_ins: None,
             resilience: world

@@ -17,14 +17,12 @@ const CATALOGUES: usize = 20;
 const CATALOGUE_PLAYS: u64 = 100;
 /// A flat scale has the usual relevances to this power.
 const FLAT_POWER: f64 = 0.1;
-/// The share of the visits whose caller withholds the slate's length, and of the offers that a selective ranker uses.
-const WITHOUT_LENGTH: f64 = 0.2;
+/// The share of the offers that a selective ranker uses.
 const USED_OFFERS: f64 = 0.5;
 /// The chance that a listener who may leave goes on to the next track. Half of them then hear 17 tracks.
 const STAYS: f64 = 0.96;
 
 /// Salts of chance.
-const LENGTH: u64 = 0x1e;
 const OFFER: u64 = 0x0ff;
 const LEAVE: u64 = 0x1ea;
 
@@ -41,8 +39,6 @@ pub enum Situation {
     FlatScale,
     /// Half of the listeners have a second ranking model, with such a flat scale.
     MixedModels,
-    /// A fifth of the requests do not say how long their slate is.
-    SomeWithoutLength,
     /// A rule of the rankers, such as one track for each artist, rejects half of the offers, and they report that.
     SelectiveRankers,
     /// After each track, one listener in 25 leaves without hearing the rest of the slate.
@@ -91,11 +87,6 @@ impl Situation {
                 .iter_mut()
                 .for_each(|candidate| candidate.relevance = candidate.relevance.powf(FLAT_POWER));
         }
-    }
-
-    /// Whether the caller keeps the length of this slate to itself.
-    pub(super) fn withholds_length(self, seed: u64, request: &Request) -> bool {
-        self == Self::SomeWithoutLength && uniform(seed, request.number, LENGTH) < WITHOUT_LENGTH
     }
 
     /// The most tracks that the listener hears in the visit with this number.

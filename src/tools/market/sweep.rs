@@ -74,8 +74,6 @@ impl AtLimit {
 }
 
 impl Sweep {
-    /// The length of a slate if the options give none.
-    pub const SLATE_LENGTH: u32 = 10;
     /// The titles of [`Sweep::rows`].
     pub const COLUMNS: [&str; 7] =
         ["limit", "listener cost", "revenue", "delivery", "billed plays", "net gain", "other artists' loss"];
@@ -94,8 +92,7 @@ impl Sweep {
         let read = given.recording.as_ref().map(|recording| recording.contents().clone()).unwrap_or_default();
         let assumptions = assumptions(given);
         let mut sweep = Self { answer: Vec::new(), read, requests: 0, limits: Vec::new(), cost_limit, assumptions };
-        let slate_length = given.slate_length.or(Some(Self::SLATE_LENGTH));
-        let options = Options { slate_length, frequency_cap: FREQUENCY_CAP, optimum_slates: 0, ..given.clone() };
+        let options = Options { frequency_cap: FREQUENCY_CAP, optimum_slates: 0, ..given.clone() };
         for cost_limit in limits(given) {
             let options = Options { cost_limit: Some(cost_limit), ..options.clone() };
             let report = run(&options)?;
@@ -205,7 +202,7 @@ fn limits(options: &Options) -> Vec<f64> {
 
 /// The share of impatient listeners who reach a slate's last track. It is `None` if the file's chances allow for that.
 fn reached_by_impatient(options: &Options) -> Option<f64> {
-    let earlier_tracks = f64::from(options.slate_length.unwrap_or(Sweep::SLATE_LENGTH) - 1);
+    let earlier_tracks = f64::from(options.slate_length - 1);
     let lacks_chances = options.recording.as_ref().is_some_and(|recording| recording.lacks_chances);
     (lacks_chances && earlier_tracks > 0.0).then(|| HALF_LEAVE_WITHIN / (HALF_LEAVE_WITHIN + earlier_tracks))
 }
@@ -216,10 +213,7 @@ fn revenue_micros(report: &Report) -> u64 {
 
 fn assumptions(given: &Options) -> Vec<String> {
     let all = [
-        given
-            .slate_length
-            .is_none()
-            .then(|| format!("A slate has {} tracks. Give your own number with --slate-length.", Sweep::SLATE_LENGTH)),
+        Some(format!("A slate has {} tracks. Change that with --slate-length.", given.slate_length)),
         Some(format!(
             "Promotion displaces at most {} of the slates' unprotected tracks, whatever the limit on listener cost. Change \
              that with --displaced-share-limit.",

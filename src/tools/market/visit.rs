@@ -43,10 +43,10 @@ impl Request {
             false => self.relevances().filter(|relevance| relevance.is_infinite()).count(),
         };
         self.candidates.retain(|candidate| candidate.relevance.is_finite());
-        // A huge relevance pins a track too.
+        // In a sorted slate, a huge relevance pins a track too.
         let mut slate = Vec::from_iter(self.slate(length, []).into_iter().map(|at| self.candidates[at as usize]));
         slate.sort_by(|one, other| other.relevance.total_cmp(&one.relevance));
-        let huge = &slate[..counted_from(slate.len(), |at| slate[at].relevance)];
+        let huge = if self.is_own { &[] } else { &slate[..counted_from(slate.len(), |at| slate[at].relevance)] };
         self.candidates.retain(|candidate| huge.iter().all(|pin| pin.track != candidate.track));
         self.pinned += huge.len();
         if self.pinned >= length {
@@ -78,23 +78,6 @@ impl Request {
     pub(super) fn cutoff(&self, length: usize) -> f64 {
         let relevances = self.slate(length, []).into_iter().map(|at| self.candidates[at as usize].relevance);
         relevances.fold(f64::INFINITY, f64::min)
-    }
-
-    /// The offers that a caller claims if it has not sent its slate's length. If it `spares_organic` tracks, it ignores
-    /// the offers for those that are in the slate anyway.
-    pub(super) fn to_claim<T>(
-        &self,
-        (length, spares_organic): (usize, bool),
-        mut offers: Vec<T>,
-        boost: impl Fn(&T) -> Boost,
-    ) -> Vec<T> {
-        if spares_organic {
-            let organic = self.slate(length, []);
-            offers.retain(|offer| !organic.contains(&boost(offer).0));
-        }
-        let slate = self.slate(length, offers.iter().map(&boost));
-        offers.retain(|offer| slate.contains(&boost(offer).0));
-        offers
     }
 }
 

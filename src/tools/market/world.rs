@@ -35,7 +35,7 @@ const LISTENERS: u64 = 20_000;
 const TASTE: f64 = 0.8;
 const MOOD: f64 = 0.3;
 
-/// In a market with a slate length, popular tracks are more relevant, as they are to a real recommender. Relevance falls
+/// Popular tracks are more relevant, as they are to a real recommender. Relevance falls
 /// with this power of a track's rank, and tastes explain less of it.
 const FAME_SLOPE: f64 = 0.25;
 const TASTE_BESIDE_FAME: f64 = 0.35;
@@ -56,8 +56,6 @@ const TRAFFIC: f64 = 12.0;
 /// Pairs of campaigns that have the same tracks, price and budget.
 const PAIRS: usize = 20;
 
-/// The length of a slate if the options give none.
-const SLATE: usize = 30;
 /// The most slates of a visit.
 const SLATES_MAX: usize = 5;
 /// Budgets are drawn from the reach in about this many requests.
@@ -229,7 +227,7 @@ impl World {
                     spec.tracks.iter().filter_map(|id| recording.tracks.numbers.get(id)).copied().collect();
                 world.add(spec.clone(), &tracks, &classes);
             }
-        } else if recording.is_some() || options.slate_length.is_some() {
+        } else if recording.is_some() || !options.all_sizes {
             world.draw_by_reach(&classes);
         } else {
             world.draw_all_sizes(&classes);
@@ -401,24 +399,18 @@ impl World {
 
     /// The length of the callers' slates.
     pub(super) fn slate_length(&self) -> usize {
-        self.options.slate_length.map_or(SLATE, |length| length as usize)
+        self.options.slate_length as usize
     }
 
     /// What callers tell the cluster about their slates.
     pub(super) fn slate_rule(&self) -> SlateRule {
-        let Options { slate_length, withholds_length, organic_depth, own_slates, .. } = self.options;
-        let rule = |length: u32| SlateRule {
-            length: length as usize,
+        let Options { organic_depth, own_slates, .. } = self.options;
+        SlateRule {
+            length: self.slate_length(),
             cutoff: 0.0,
             organic_depth: organic_depth as usize,
             is_own: own_slates,
-        };
-        slate_length.filter(|_| !withholds_length).map(rule).unwrap_or_default()
-    }
-
-    /// The arguments of [`Request::to_claim`] for these callers.
-    pub(super) fn claiming(&self) -> (usize, bool) {
-        (self.slate_length(), self.options.slate_length.is_some())
+        }
     }
 
     /// The campaigns that contain a track, are in their flight and target the request.
@@ -480,7 +472,7 @@ impl World {
 
     /// The same before any drop in plays.
     pub(super) fn usual_fate(&self, visit: u64, candidate: Candidate) -> Option<Fate> {
-        let Options { seed, reports, slots, speed, late, report_after_ms, .. } = self.options;
+        let Options { seed, reports, speed, late, report_after_ms, .. } = self.options;
         let row = row(visit, candidate);
         if self.options.shocks.as_ref().is_some_and(|shocks| !shocks.is_played(seed, row)) {
             return None;
@@ -508,7 +500,7 @@ impl World {
             true => (-LATE_MEAN_MS * (1.0 - delay).ln()) as u64 / speed,
             false => report_after_ms.unwrap_or(delay_ms / speed),
         };
-        let last = reports == Reports::Complete || reports == Reports::Mixed && !slots;
+        let last = reports != Reports::NeverReleased;
         Some(Fate { kind, stream_ms, last, delay_ms })
     }
 
@@ -569,7 +561,7 @@ impl World {
     }
 
     fn generate(&self, number: u64) -> Request {
-        let Options { seed, rescale, flight_ms, odd_input, slate_length, .. } = self.options;
+        let Options { seed, rescale, flight_ms, odd_input, all_sizes, .. } = self.options;
         let now_ms = self.visit_ms(number);
         let listener = bits(seed, number, LISTENER) % LISTENERS;
         let surface = (listener % SCALES.len() as u64) as usize;
@@ -582,9 +574,9 @@ impl World {
                 let place = uniform(seed, number << 8 | i, CANDIDATE);
                 let track = self.popularity.partition_point(|until| *until < place).min(TRACKS - 1);
                 let taste = normal(bits(seed, listener << 16 | track as u64, TASTES));
-                let exponent = match slate_length {
-                    Some(_) => TASTE_BESIDE_FAME * taste - FAME_SLOPE * (track as f64 / 10.0).ln_1p(),
-                    None => TASTE * taste,
+                let exponent = match all_sizes {
+                    false => TASTE_BESIDE_FAME * taste - FAME_SLOPE * (track as f64 / 10.0).ln_1p(),
+                    true => TASTE * taste,
                 };
                 let is_irrelevant = odd_input && number == 0 && !self.promoted[track].is_empty();
                 Candidate {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::verify::{Event, EventResult};
 use andante_api::v1::{self, Campaign, OutcomeStatus};
-use andante_client::{CallError, Client, ClientConfig, ConfigError, Deadlines, Incomplete, Reported, ScoreRetries};
+use andante_client::{CallError, Client, ClientConfig, ConfigError, Deadlines, Reported};
 
 /// The waits between the attempts of a score or a claim during an outage.
 const SCORE_RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
@@ -48,9 +48,7 @@ impl MeteredClient {
     pub fn new(config: ClientConfig, timeouts: Timeouts) -> Result<Self, ConfigError> {
         let Timeouts { call, outage } = timeouts;
         let deadlines = Deadlines { score: call, claim: call, report: outage, campaigns: outage, import: outage };
-        // The record needs every placement, so the client may not release any.
-        let score_retries = ScoreRetries { incomplete: Incomplete::Accept, ..config.score_retries };
-        let client = Client::production(ClientConfig { deadlines, score_retries, ..config })?;
+        let client = Client::production(ClientConfig { deadlines, accepts_incomplete: true, ..config })?;
         let scores = client.with_fail_fast(true);
         let client = client.with_fail_fast(false);
         Ok(MeteredClient { client, scores, outage, retries: 0, longest_outage: Duration::ZERO })

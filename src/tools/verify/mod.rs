@@ -1,4 +1,4 @@
-//! Checks a cluster from the outside, for `replay`, `demo` and the tests with real processes: reports outcomes, records
+//! Checks a cluster from the outside, for `demo` and the tests with real processes: reports outcomes, records
 //! what was acknowledged, and compares the ledgers with this record.
 //!
 //! The checks trust no answer: each acknowledged event must be in the ledgers exactly once. Offers, claims and

@@ -25,9 +25,6 @@ impl Findings {
         reply: &ScoreResponse,
         spec_of: impl Fn(&str) -> Option<&'a CampaignSpec>,
     ) {
-        if !reply.placements.is_empty() || !reply.scores.is_empty() {
-            self.wrong_answer("a packed request with offers was answered with placements or scores".into());
-        }
         if reply.offers.is_empty() != (reply.offers_expire_ms == 0) {
             let count = reply.offers.len();
             let expiry_ms = reply.offers_expire_ms;

@@ -100,18 +100,6 @@ pub fn request(campaigns: impl IntoIterator<Item = usize>) -> v1::BuildSlateRequ
     }
 }
 
-/// The same request for slots, which is all that the earliest releases can answer.
-pub fn request_for_slots(request: v1::BuildSlateRequest) -> v1::ScoreRequest {
-    let mut candidates = Vec::new();
-    for (track_id, relevance) in request.track_ids.into_iter().zip(request.relevances) {
-        if relevance == NEAR_RELEVANCE {
-            candidates.push(v1::Candidate { track_id, relevance: 1.0 });
-        }
-    }
-    let v1::BuildSlateRequest { listener_id, surface, market, .. } = request;
-    v1::ScoreRequest { listener_id, surface, market, slots: candidates.len() as u32, candidates, ..Default::default() }
-}
-
 /// Requests a slate, and returns its placements.
 ///
 /// # Errors
@@ -154,8 +142,6 @@ pub struct Shape {
     pub workers: usize,
     /// A worker's pause before each request.
     pub pause: Duration,
-    /// Whether the requests ask for slots, because some nodes run a release without `BuildSlate`.
-    pub uses_slots: bool,
 }
 
 /// One request for a slate, together with the report that followed it.
@@ -182,7 +168,6 @@ pub struct Workload {
     plays: Mutex<Vec<Play>>,
     tasks: Mutex<JoinSet<()>>,
     stop: AtomicBool,
-    uses_slots: bool,
 }
 
 impl Workload {
@@ -200,7 +185,6 @@ impl Workload {
             plays: Mutex::default(),
             tasks: Mutex::default(),
             stop: false.into(),
-            uses_slots: shape.uses_slots,
         });
         let mut tasks = JoinSet::new();
         for worker in 0..shape.workers {
@@ -285,11 +269,7 @@ impl Workload {
         let begun = Instant::now();
         let mut play = Play { begun, ended: begun, score_latency: None, billed: 0, empty: false, failure: None };
         let result = async {
-            let placements = if self.uses_slots {
-                score(client, request_for_slots(request)).await?.placements
-            } else {
-                place(client, &request).await?
-            };
+            let placements = place(client, &request).await?;
             play.score_latency = Some(begun.elapsed());
             play.empty = ample && placements.is_empty();
             self.billings.bill(client, placements, &mut play.billed).await

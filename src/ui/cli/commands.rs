@@ -3,7 +3,6 @@
 pub(crate) mod access;
 mod activity;
 pub(crate) mod adjust;
-pub(crate) mod backtest;
 pub(crate) mod backup;
 mod backup_schedule;
 pub(crate) mod bench;
@@ -27,7 +26,6 @@ pub(crate) mod outcome;
 pub(crate) mod owner;
 mod progress;
 mod recover;
-pub(crate) mod replay;
 pub(crate) mod report;
 pub(crate) mod reverse;
 pub(crate) mod score;

@@ -18,8 +18,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 pub use self::commands::spec_args::settings_of;
 use self::commands::{
-    access, adjust, backtest, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, forecast,
-    ingest, lift, man, market, node, opt_in, outcome, owner, replay, report, reverse, score, server, track,
+    access, adjust, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, forecast, ingest, lift,
+    man, market, node, opt_in, outcome, owner, report, reverse, score, server, track,
 };
 
 /// Andante scores promoted tracks for music recommendations and paces the budget of each campaign.
@@ -68,11 +68,10 @@ enum Command {
     Track(track::Args),
     /// Add labels, set their terms and credit, record their payments, or suspend them.
     Owner(owner::Args),
-    /// Request promotion scores for a listener's candidate tracks.
+    /// Build a listener's slate, or request offers for the candidate tracks.
     ///
-    /// With --offers, campaigns bid for the candidates, and you take the offers that you use to `andante claim`. With
-    /// --slots, Andante chooses the placements itself. Without either, the scores are a preview and nothing can be
-    /// billed.
+    /// By default, you get the finished slate, and each promoted track has a token for `andante outcome`. With --offers,
+    /// campaigns bid for the candidates, and you take the offers that you use to `andante claim`.
     Score(score::Args),
     /// Exchange the quotes of offers for placements.
     ///
@@ -125,29 +124,16 @@ enum Command {
     /// The demo starts a cluster of its own. It plays a day of traffic at high speed through the gRPC API. Along the way it crashes a campaign's actor
     /// and a node. It exits with code 1 if one of its checks fails.
     Demo(demo::Args),
-    /// Play a recorded trace against a running node and verify the billing.
-    ///
-    /// The command records every outcome that the node acknowledges and compares the totals with the ledgers at the
-    /// end. It exits with code 1 if an outcome was lost or billed twice, a budget was overspent, or nothing was billed.
-    /// After SIGTERM or Ctrl-C it finishes the rows in progress and verifies everything that it has played.
-    Replay(replay::Args),
     /// Measure a cluster's throughput, latency and cost per request.
     ///
     /// The benchmark sends requests at a constant rate and measures latency from the time at which each request was
     /// due. It creates its own campaigns and deletes them afterwards. It exits with code 1 if any request fails.
     Bench(bench::Args),
-    /// Test the pacing on a recorded trace, without a cluster.
-    ///
-    /// The report compares the delivered value with the best possible choice in hindsight, and the spend with the plan.
-    /// The command exits with code 1 if a budget was overspent. If the trace has no times (the column `index`, in
-    /// seconds), its rows are spread like real listening, with less traffic at night.
-    Backtest(backtest::Args),
     /// Replay your own requests (--replay) or simulate a market, without a cluster.
     ///
-    /// Campaigns of all sizes compete for listeners, and some of them promote the same tracks. The report shows what
-    /// they delivered, whether equal campaigns got equal shares, and how spend followed traffic from hour to hour. The
+    /// Campaigns compete for the listeners' slates. The report shows what they delivered, what that cost the listeners, and
+    /// how spend followed traffic from hour to hour. The
     /// command exits with code 1 if a budget was overspent.
-    #[command(alias = "market")]
     Simulate(market::Args),
     /// Print a completion script for a shell.
     Completions(completions::Args),
@@ -260,9 +246,7 @@ impl Command {
             Command::Server(args) => Box::pin(server::run(args)).await,
             Command::Access(args) => Box::pin(access::run(args)).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
-            Command::Replay(args) => Box::pin(replay::run(args)).await,
             Command::Bench(args) => Box::pin(bench::run(args)).await,
-            Command::Backtest(args) => tokio::task::spawn_blocking(move || backtest::run(&args)).await?,
             Command::Simulate(args) => Box::pin(market::run(args)).await,
             Command::Completions(args) => completions::run::<Cli>(&args),
             Command::Man(args) => man::run::<Cli>(&args),
@@ -291,11 +275,9 @@ impl Command {
             Command::Cluster(args) => args.json(),
             Command::Backup(args) => args.json(),
             Command::Server(args) => args.json(),
-            Command::Backtest(args) => args.json,
-            Command::Simulate(args) => args.common.json,
+            Command::Simulate(args) => args.json,
             Command::Access(args) => args.json(),
             Command::Demo(args) => args.json,
-            Command::Replay(args) => args.json,
             Command::Bench(args) => args.json,
             Command::Completions(_) | Command::Man(_) => false,
             Command::Debug(args) => args.json(),

@@ -102,7 +102,7 @@ async fn read_if_kept(
     request: GetReportRequest,
 ) -> Result<Option<Report>, Problem> {
     match read_report(visit, by, request).await {
-        Err(problem) if problem.needs_upgrade() || problem.status == StatusCode::BAD_REQUEST => Ok(None),
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => Ok(None),
         report => report.map(Some),
     }
 }

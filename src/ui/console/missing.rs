@@ -6,12 +6,7 @@ use andante_api::v1::ListCampaignsRequest;
 use andante_ui_shared::failure::{Failure, UNAVAILABLE};
 use tokio::time::{sleep, timeout};
 
-use super::{
-    layout::is_label,
-    problem::{Problem, UPGRADE_FIRST},
-    text::sentence,
-    visit::Visit,
-};
+use super::{layout::is_label, problem::Problem, text::sentence, visit::Visit};
 
 /// How long a call may take before the console checks whether the cluster can answer it at all.
 const CHECK_AFTER: Duration = Duration::from_secs(2);
@@ -35,8 +30,7 @@ impl Missing {
             Ok(value) => return Some(value),
             Err(problem) => problem,
         };
-        let is_upgrade = problem.needs_upgrade() && !self.is_label;
-        let reason = if is_upgrade { UPGRADE_FIRST.to_owned() } else { problem.text_for(self.is_label) };
+        let reason = problem.text_for(self.is_label);
         match self.reasons.iter_mut().find(|(other, _)| *other == reason) {
             Some((_, parts)) if parts.contains(&part) => {}
             Some((_, parts)) => parts.push(part),

@@ -17,9 +17,6 @@ use super::{
     text::sentence,
 };
 
-/// The reason for everything that needs a higher feature level than the cluster uses.
-pub(super) const UPGRADE_FIRST: &str = "The upgrade of the cluster has to finish first.";
-
 /// Why a page cannot be shown. Any error of a command converts into it.
 #[derive(Debug, Clone)]
 pub(super) struct Problem {
@@ -42,16 +39,10 @@ impl Problem {
         Self { status, failure: Box::new(Failure::other(text)) }
     }
 
-    /// Whether the request will work once the cluster uses a higher feature level.
-    pub(super) fn needs_upgrade(&self) -> bool {
-        self.status == StatusCode::NOT_IMPLEMENTED
-    }
-
     /// The failure in full sentences. Details that only programs need, such as the time until a retry, are left out.
     pub(super) fn text(&self) -> String {
         let message = self.failure.message();
         match self.status {
-            StatusCode::NOT_IMPLEMENTED => format!("{UPGRADE_FIRST} {}", sentence(message)),
             StatusCode::SERVICE_UNAVAILABLE => sentence(message),
             _ if !self.failure.violations().is_empty() => {
                 let line = |(field, why): &(String, String)| sentence(&format!("{}: {why}", field.replace('_', " ")));
@@ -65,7 +56,6 @@ impl Problem {
     pub(super) fn text_for(&self, is_label: bool) -> String {
         let gist = match self.status {
             _ if !is_label => return self.text(),
-            StatusCode::NOT_IMPLEMENTED => "The service is being upgraded. Try again later.",
             _ if self.failure.exit == UNKNOWN_FATE => {
                 "A part of the service did not answer, so the change may or may not have been saved."
             }
@@ -93,7 +83,6 @@ impl Problem {
             }
             StatusCode::NOT_FOUND => "Not found",
             StatusCode::FORBIDDEN => "Not allowed",
-            StatusCode::NOT_IMPLEMENTED => "Not available yet",
             status if status.is_server_error() && is_label => "The service could not answer",
             status if status.is_server_error() => "The cluster could not answer",
             _ => "This request was refused",
@@ -111,9 +100,6 @@ impl<E: Into<Failure>> From<E> for Problem {
         let status = match (failure.code(), failure.exit) {
             (Some("UNAUTHENTICATED"), _) => StatusCode::UNAUTHORIZED,
             (Some("PERMISSION_DENIED"), _) => StatusCode::FORBIDDEN,
-            (Some("FAILED_PRECONDITION"), _) if failure.to_json()["error"]["metadata"]["feature_level"].is_string() => {
-                StatusCode::NOT_IMPLEMENTED
-            }
             (_, NOT_FOUND) => StatusCode::NOT_FOUND,
             (_, USAGE | REFUSED) => StatusCode::BAD_REQUEST,
             (_, UNAVAILABLE | UNKNOWN_FATE) => StatusCode::SERVICE_UNAVAILABLE,

@@ -1,10 +1,9 @@
 //! The page on which integrators try a request and see what each campaign decides.
 //!
-//! The request is a preview that is marked as a dry run. It reserves no money, and pacing learns nothing from its
+//! The request is a dry run. It reserves no money, and pacing learns nothing from its
 //! made-up relevances. The form is posted, so that a listener's id does not get into an address.
 
 use andante_api::v1::{CampaignDecision, CampaignSpec, DecisionReason, Role, ScoreRequest, ScoreResponse};
-use andante_campaign::merge::{Bid, Selection};
 use andante_files::value;
 use andante_ui_shared::{
     failure::Failure,
@@ -36,12 +35,7 @@ const INPUTS: [(&str, &str, &str, &str); 6] = [
     ("market", "market", "Market", "The listener's country, such as SE."),
     ("surface", "surface", "Surface", "Such as radio, autoplay or mix."),
     ("model", "model", "Model", "Only if your ranker names one."),
-    (
-        "slate-length",
-        "slate_length",
-        "Slate length",
-        "How many of the candidates your ranker plays. Write 0 if it does not say.",
-    ),
+    ("slate-length", "slate_length", "Slate length", "How many of the candidates your ranker plays. "),
     (
         "candidate",
         "candidates",
@@ -162,6 +156,7 @@ fn request_of(form: &Fields) -> Result<ScoreRequest, Errors> {
         model,
         candidates: candidates.0,
         slate_length,
+        offers: true,
         explain: true,
         dry_run: true,
         ..ScoreRequest::default()
@@ -199,7 +194,7 @@ fn page(form: &Fields, errors: Errors, result: Option<Scored>) -> Page {
 fn arguments(request: &ScoreRequest) -> Vec<String> {
     let candidates: Vec<String> =
         request.candidates.iter().map(|one| format!("{}:{}", one.track_id, one.relevance)).collect();
-    let length = if request.slate_length > 0 { request.slate_length.to_string() } else { String::new() };
+    let length = request.slate_length.to_string();
     let values =
         [&request.listener_id, &request.market, &request.surface, &request.model, &length, &candidates.join(",")];
     let filled = INPUTS.iter().zip(values).filter(|(_, value)| !value.is_empty());
@@ -230,11 +225,8 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
             id: candidate.track_id.clone(),
             relevance: same.map(|(other, _)| other.relevance).fold(f64::MIN, f64::max),
             score: best.score,
-            offer: if request.slate_length > 0 { winner(&decisions) } else { offer(&decisions) },
-            rows: decisions[..listed]
-                .iter()
-                .map(|decision| row(decision, request.slate_length > 0, currency, has_links))
-                .collect(),
+            offer: winner(&decisions),
+            rows: decisions[..listed].iter().map(|decision| row(decision, currency, has_links)).collect(),
             unlisted: decisions.len() - listed,
         });
     }
@@ -253,36 +245,12 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
     }
 }
 
-/// With a slate length, a preview holds the same contest as a real request.
 fn winner(decisions: &[&CampaignDecision]) -> String {
     let won = decisions.iter().find(|decision| decision.reason() == DecisionReason::Promoted);
     won.map_or_else(String::new, |won| format!("The campaign {} would make the offer.", won.campaign))
 }
 
-/// Without a slate length, a preview names the highest score, but the price decides which campaign makes an offer.
-fn offer(decisions: &[&CampaignDecision]) -> String {
-    let winner = |chance: fn(u64) -> u64| {
-        let bid = |(decision, campaign): (&&CampaignDecision, u64)| {
-            // A goal in plays competes with a price of 1 micro.
-            let price_micros = decision.price_micros.max(1);
-            Bid { candidate: 0, entry: 0, campaign, score: decision.score, price_micros, chance: chance(campaign) }
-        };
-        let winners = Selection::for_ranker(1, decisions.iter().zip(0..).map(bid).collect(), 1).winners();
-        winners.first().map(|offer| &decisions[offer.campaign as usize].campaign)
-    };
-    let rivals = decisions.iter().filter(|decision| decision.score > 0.0).count();
-    match (winner(|position| position), winner(|position| !position)) {
-        (Some(only), _) if rivals == 1 => format!("The campaign {only} would make the offer."),
-        (Some(first), Some(last)) if first == last => format!(
-            "The campaign {first} would make the offer. It pays the most among those with at least half of the \
-             highest score."
-        ),
-        (Some(_), _) => "Several campaigns pay the same highest price, so chance would decide the offer.".to_owned(),
-        (None, _) => String::new(),
-    }
-}
-
-fn row(decision: &CampaignDecision, has_length: bool, currency: &str, has_links: bool) -> Row {
+fn row(decision: &CampaignDecision, currency: &str, has_links: bool) -> Row {
     use DecisionReason::{Outbid, Pacing, Promoted, RelevanceFloor};
     let reason = decision.reason();
     let needed = decision.relevance_needed;
@@ -297,11 +265,7 @@ fn row(decision: &CampaignDecision, has_length: bool, currency: &str, has_links:
             text::money(decision.price_micros, currency)
         },
         needed: if has_threshold { format!("{needed:.3}") } else { "–".to_owned() },
-        why: match reason {
-            Promoted if !has_length => "It gives the highest score.".to_owned(),
-            Outbid if !has_length => "Its score is not the highest.".to_owned(),
-            _ => text::sentence(&decision.detail),
-        },
+        why: text::sentence(&decision.detail),
     }
 }
 
@@ -324,7 +288,7 @@ mod tests {
     fn the_command_sends_the_same_dry_run() {
         let request = request("-t1:0.9\r\nspotify:track:x : 1.125\r\nt3:1e-7");
         assert_eq!(request.slate_length, 2);
-        assert!(request.dry_run && request.explain && !request.offers && request.slots == 0);
+        assert!(request.dry_run && request.explain && request.offers);
         let parsed =
             andante_cli::score_request(["andante".to_owned()].into_iter().chain(arguments(&request)).map(Into::into))
                 .unwrap();

@@ -7,7 +7,6 @@ pub mod file;
 pub mod import;
 pub mod list;
 pub mod lock;
-pub mod older;
 pub mod postponed;
 pub mod sheet;
 

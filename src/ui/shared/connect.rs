@@ -178,7 +178,7 @@ pub struct Common {
     #[arg(long)]
     pub json: bool,
     /// How long to wait for each call to the cluster, such as 5s. The default is in milliseconds.
-    #[arg(long = "timeout", alias = "timeout-ms", value_name = "TIME")]
+    #[arg(long = "timeout", value_name = "TIME")]
     #[arg(default_value_t = 10_000, value_parser = typed::milliseconds_within::<1, 600_000>)]
     #[arg(help_heading = HEADING)]
     timeout_ms: u64,

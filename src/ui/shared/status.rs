@@ -72,9 +72,8 @@ pub fn directory_duty(node: &NodeStatus, status: &GetClusterStatusResponse) -> O
     votes.then_some("votes for the directory")
 }
 
-/// A surface's name, its listener cost, its limit, its displaced share, the share of its requests that is not measured,
-/// and the effect of the limits.
-pub fn listener_cost(surface: &SurfaceCost) -> [String; 6] {
+/// A surface's name, its listener cost, its limit, its displaced share, and the effect of the limits.
+pub fn listener_cost(surface: &SurfaceCost) -> [String; 5] {
     let opt_ins = (surface.opt_in_ceiling > 0.0).then(|| {
         format!("opt-ins use {} with a boost of {:.3}", percent::<2>(surface.opt_in_cost), surface.opt_in_ceiling)
     });
@@ -97,8 +96,7 @@ pub fn listener_cost(surface: &SurfaceCost) -> [String; 6] {
         let models = surface.model_costs.iter().map(|(model, cost)| format!("{model:?}: {}", percent::<2>(*cost)));
         cost += &format!(" ({})", Vec::from_iter(models).join(", "));
     }
-    let [displaced, unmeasured] = [surface.displaced_share, surface.unmeasured_share].map(percent::<0>);
-    [surface.surface.clone(), cost, limit, displaced, unmeasured, effect]
+    [surface.surface.clone(), cost, limit, percent::<0>(surface.displaced_share), effect]
 }
 
 /// The headers of the funnel's table.

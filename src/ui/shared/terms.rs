@@ -295,11 +295,12 @@ pub fn facts(owner: &v1::Owner, usage: Option<v1::OwnerUsage>) -> Vec<(&'static 
         facts.push(("open budgets", money_text(usage.open_budgets_micros)));
     }
     if usage.offset_micros != 0 {
-        facts.push(("offset", signed_money(usage.offset_micros) + " (from set-credit)"));
+        facts.push((
+            "offset",
+            signed_money(usage.offset_micros) + " (from an older release; see set-terms --clear-offset)",
+        ));
     }
-    // A program before version 0.6 does not send the free credit.
-    let left_micros = owner.credit_limit_micros.and_then(|limit| limit.checked_signed_diff(usage.booked_micros));
-    facts.extend(usage.free_credit_micros.or(left_micros).map(|micros| ("free credit", signed_money(micros))));
+    facts.extend(usage.free_credit_micros.map(|micros| ("free credit", signed_money(micros))));
     facts
 }
 

@@ -80,7 +80,6 @@ pub(super) struct Record {
     pub(super) replies: usize,
     /// The valid requests.
     pub(super) requests_by_node: BTreeMap<usize, u64>,
-    pub(super) requests_without_length: usize,
     pub(super) refused: usize,
     pub(super) first_refusal: String,
     /// The calls with outcomes.
@@ -130,8 +129,6 @@ impl Witness for NodeWitness {
     fn asked(&self, request: &v1::ScoreRequest, history: Option<usize>) {
         let mut record = self.record.lock();
         *record.requests_by_node.entry(self.node).or_default() += 1;
-        let can_bill = request.offers || request.slots > 0;
-        record.requests_without_length += usize::from(can_bill && request.slate_length == 0 && request.cutoff == 0.0);
         record.listeners.asked(&request.listener_id, history);
     }
 

@@ -69,11 +69,6 @@ const ONE_ADDRESS: Kind = (
     "request",
     "went to one node, and none to another while it was down. Use every address in ANDANTE_ADDR.",
 );
-const NO_SLATE_LENGTH: Kind = (
-    "no_slate_length",
-    "request",
-    "had no slate length, so owners would pay for tracks that you play anyway. Call BuildSlate, or send the length.",
-);
 const INVALID_EVENTS: Kind =
     ("invalid_events", "event", "had an invalid token, kind or length. Send each token's bytes unchanged.");
 const COMMAND_FAILED: Kind = (
@@ -216,7 +211,6 @@ fn other_mistakes(record: &Record) -> Vec<Mistake> {
     let is_silent = requests + record.refused == 0;
     let counts = [
         (ONE_ADDRESS, if record.requests_by_node.len() == 1 && record.node_crashes.met > 0 { requests } else { 0 }),
-        (NO_SLATE_LENGTH, record.requests_without_length),
         (HISTORY_NEVER_GROWS, record.listeners.stale_histories()),
         (INVALID_EVENTS, record.invalid_events),
         (COMMAND_FAILED, record.failed_runs),

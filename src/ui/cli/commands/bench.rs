@@ -2,7 +2,6 @@
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use andante_base::feature;
 use andante_cluster::env::{Rng as _, SystemRng};
 use andante_files::value;
 use andante_tools::{
@@ -13,12 +12,11 @@ use andante_ui_shared::{connect::Reach, exit_code::REFUSED, failure::Failure, lo
 use anyhow::Context as _;
 
 const EXAMPLES: &str = "Examples:
-  andante bench --slate-length 10 --rate 1000 --seconds 30
-  andante bench --flow slots --lists packed --candidates 500
+  andante bench --rate 1000 --seconds 30
+  andante bench --flow offers --lists candidates --candidates 500
   andante bench --addr 10.0.0.1:7400,10.0.0.2:7400 --find-max --p99-ms 20 --plot latency.svg";
 
-const SLATE_LENGTH_DEFAULT: u16 = 10;
-/// The placements that a request wants, unless --claims or --slots says otherwise.
+/// The offers that a request claims, unless --claims says otherwise.
 const PLACEMENTS_DEFAULT: u16 = 5;
 
 /// Options of `andante bench`.
@@ -44,7 +42,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=600))]
     warm_up: u32,
     /// A score request or a claim fails if it has no reply after this time, such as 1s. The default is in milliseconds.
-    #[arg(long = "timeout", alias = "timeout-ms", value_name = "TIME")]
+    #[arg(long = "timeout", value_name = "TIME")]
     #[arg(default_value_t = 250, value_parser = typed::milliseconds_within::<1, 60_000>)]
     timeout_ms: u64,
     /// Number of connections to each node.
@@ -59,27 +57,19 @@ pub(crate) struct Args {
     /// How many of the candidates are promoted by a campaign.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(0..=500))]
     promoted: u16,
-    /// How the requests get their placements. The default is `offers`, unless --slots is given or the cluster's feature
-    /// level is too low for offers.
+    /// How the requests get their placements. The default is `slate`, or `offers` if --claims is given.
     #[arg(long)]
     flow: Option<Flow>,
-    /// The form in which the requests carry their candidates. The default is `packed` with a slate or offers, and
-    /// `candidates` otherwise.
-    #[arg(long)]
-    lists: Option<Lists>,
+    /// The form in which the requests carry their candidates.
+    #[arg(long, default_value = "packed")]
+    lists: Lists,
     /// Number of offers that each request claims. The default is 5.
-    #[arg(long, conflicts_with = "slots", value_parser = clap::value_parser!(u16).range(0..=100))]
+    #[arg(long,  value_parser = clap::value_parser!(u16).range(0..=100))]
     claims: Option<u16>,
-    /// Let Andante choose this many placements for each request. With 0, requests ask only for scores. The default of
-    /// `--flow slots` is 5.
-    #[arg(long, value_parser = clap::value_parser!(u16).range(0..=100))]
-    slots: Option<u16>,
-    /// Send this slate length with each request, as a ranker should. It must be less than --candidates. The default of
-    /// `--flow slate` is 10.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..500))]
-    slate_length: Option<u16>,
-    /// Share of the placements that are reported as billable streams, from 0 to 1. With a slate or offers, the others
-    /// are reported as skipped.
+    /// The length of each slate. It must be less than --candidates.
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..500))]
+    slate_length: u16,
+    /// Share of the placements that are reported as billable streams, from 0 to 1. The others are reported as skipped.
     #[arg(long, default_value_t = 0.5, value_name = "SHARE", value_parser = value::decimal)]
     reported: f64,
     /// Seed from which the requests are generated.
@@ -94,37 +84,23 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// The flow that the options ask for, if they ask for one.
-    fn chosen_flow(&self) -> Result<Option<Flow>, Failure> {
-        let implied = match (self.slots, self.claims) {
-            (Some(0), _) => Some((Flow::Preview, "--slots 0 works only with --flow preview")),
-            (Some(_), _) => Some((Flow::Slots, "--slots above 0 works only with --flow slots")),
-            (None, Some(_)) => Some((Flow::Offers, "--claims works only with --flow offers")),
-            (None, None) => None,
+    fn options(&self) -> Result<Options, Failure> {
+        let flow = match (self.flow, self.claims) {
+            (Some(Flow::Slate), Some(_)) => return Err(Failure::usage("--claims works only with --flow offers")),
+            (Some(Flow::Slate) | None, None) => Flow::Slate,
+            _ => Flow::Offers,
         };
-        match (self.flow, implied) {
-            (Some(flow), Some((implied, rule))) if flow != implied => Err(Failure::usage(rule.to_owned())),
-            (flow, implied) => Ok(flow.or(implied.map(|(flow, _)| flow))),
-        }
-    }
-
-    fn options(&self, flow: Flow) -> Result<Options, Failure> {
         let Self { campaigns, candidates, promoted, reported, seed, .. } = *self;
-        let placements = self.slots.or(self.claims).unwrap_or(PLACEMENTS_DEFAULT.min(candidates));
+        let placements = self.claims.unwrap_or(PLACEMENTS_DEFAULT.min(candidates));
         let at_most = |option: &str, value: u16, limit_option: &str, limit: u32| match u32::from(value) <= limit {
             true => Ok(()),
             false => Err(Failure::usage(format!("{option} {value} must be at most {limit_option}, which is {limit}"))),
         };
         at_most("--promoted", promoted, "--candidates", candidates.into())?;
         at_most("--promoted", promoted, "--campaigns", campaigns)?;
-        at_most(
-            if flow == Flow::Offers { "--claims" } else { "--slots" },
-            placements,
-            "--candidates",
-            candidates.into(),
-        )?;
-        let slate_length = self.slate_length.or((flow == Flow::Slate).then_some(SLATE_LENGTH_DEFAULT));
-        if let Some(length) = slate_length.filter(|length| *length >= candidates) {
+        at_most("--claims", placements, "--candidates", candidates.into())?;
+        let length = self.slate_length;
+        if length >= candidates {
             let rule = format!("--slate-length {length} must be less than --candidates, which is {candidates}");
             return Err(Failure::usage(rule));
         }
@@ -143,9 +119,9 @@ impl Args {
                 candidates: candidates.into(),
                 promoted: promoted.into(),
                 flow,
-                lists: self.lists.unwrap_or(flow.usual_lists()),
+                lists: self.lists,
                 placements: placements.into(),
-                slate_length: slate_length.map_or(0, u32::from),
+                slate_length: length.into(),
                 reported,
                 name: format!("bench-{:08x}", SystemRng.u64() as u32),
                 seed,
@@ -160,26 +136,14 @@ impl Args {
 
 /// Runs the benchmark. Fails with exit code 1 if requests failed.
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let chosen = args.chosen_flow()?;
     let output = Output::new(args.json);
-    let mut options = args.options(chosen.unwrap_or(Flow::Offers))?;
+    let options = args.options()?;
     if let Some(name) = bench::other_campaign(&options.client).await? {
         let why = format!(
             "the cluster has other campaigns, such as {name:?}. The benchmark would bill invented plays into its \
              statements, and distort its forecasts. Use a cluster of its own"
         );
         return Err(Failure::new(REFUSED, why).into());
-    }
-    if options.mix.flow == Flow::Offers
-        && let Some(level) = bench::level_without_offers(&options.client).await
-    {
-        let why = format!("offers need feature level {}, but the cluster uses level {level}", feature::OFFERS);
-        anyhow::ensure!(chosen.is_none(), "{why}. Finish the upgrade, or use --flow slots");
-        output.note(format!("The benchmark uses slots, because {why}."));
-        options = args.options(Flow::Slots)?;
-    } else if chosen.is_none() {
-        output
-            .note("note: these requests take offers and claim them. Add --flow slate to measure the recommended call");
     }
     let bar = bar(args.json, None, "{spinner} {msg} {elapsed}");
     bar.set_message("creating the campaigns");
@@ -220,26 +184,20 @@ mod tests {
 
     fn mix(line: &str) -> Option<(Flow, Lists, u32)> {
         let args = Line::try_parse_from(["bench"].into_iter().chain(line.split_whitespace())).ok()?.args;
-        let mix = args.options(args.chosen_flow().ok()?.unwrap_or(Flow::Offers)).ok()?.mix;
+        let mix = args.options().ok()?.mix;
         Some((mix.flow, mix.lists, mix.placements))
     }
 
     #[test]
     fn the_options_select_one_flow_and_contradictions_are_refused() {
         for (line, expected) in [
-            ("", Some((Flow::Offers, Lists::Packed, 5))),
+            ("", Some((Flow::Slate, Lists::Packed, 5))),
             ("--claims 2 --lists candidates", Some((Flow::Offers, Lists::Candidates, 2))),
-            ("--flow slate", Some((Flow::Slate, Lists::Packed, 5))),
+            ("--flow offers", Some((Flow::Offers, Lists::Packed, 5))),
             ("--flow slate --candidates 10 --promoted 5", None),
-            ("--slots 3", Some((Flow::Slots, Lists::Candidates, 3))),
-            ("--slots 0", Some((Flow::Preview, Lists::Candidates, 0))),
-            ("--flow slots --lists packed", Some((Flow::Slots, Lists::Packed, 5))),
-            ("--flow offers --slots 3", None),
-            ("--flow slots --slots 0", None),
-            ("--flow preview --claims 1", None),
-            ("--claims 1 --slots 1", None),
+            ("--flow slate --claims 1", None),
             ("--claims 51", None),
-            ("--slate-length 49", Some((Flow::Offers, Lists::Packed, 5))),
+            ("--slate-length 49", Some((Flow::Slate, Lists::Packed, 5))),
             ("--slate-length 50", None),
         ] {
             assert_eq!(mix(line), expected, "{line}");

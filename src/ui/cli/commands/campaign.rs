@@ -22,7 +22,6 @@ use andante_ui_shared::{
     campaign::{
         file,
         list::{explanation, pace},
-        older,
     },
     connect::Common,
     failure::{Failure, REFUSED},
@@ -261,11 +260,6 @@ async fn create(args: Create, wording: Wording, output: Output) -> anyhow::Resul
     created.warnings.extend(
         has_spent.then(|| "the file shows spend, but the new campaign begins with its whole budget".to_owned()),
     );
-    let stored = created.campaign.as_ref().and_then(|campaign| campaign.spec.as_ref()).unwrap_or(&spec);
-    created.warnings.extend(older::ignored(&spec, stored).map(|setting| {
-        let name = wording.name(setting.field).unwrap_or_else(|| setting.title());
-        format!("the campaign was created without {name}, because this node runs an older version of Andante")
-    }));
     let as_it_is = v1::ForecastCampaignsRequest {
         spec: Some(v1::CampaignSpec { name: spec.name.clone(), ..Default::default() }),
         given: Some(prost_types::FieldMask { paths: vec!["name".to_owned()] }),

@@ -58,7 +58,7 @@ pub(crate) struct Args {
     hold_out_share: Option<f64>,
     /// Shorten the time in which the placements can be billed, such as to 5m. They then have no late window, so a later
     /// play is free. Default: each campaign's hold time.
-    #[arg(long = "hold", alias = "hold-ms", value_name = "TIME", value_parser = typed::milliseconds)]
+    #[arg(long = "hold", value_name = "TIME", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
     /// The number of tracks in the slate. At most the cluster's promoted share of them is placed. Default: no limit.
     #[arg(long, value_name = "N", value_parser = typed::count)]

@@ -58,7 +58,6 @@ enum Command {
     #[command(after_help = "Examples:
   andante cluster rebalance --wait
   andante cluster rebalance plan.json --wait")]
-    #[command(alias = "apply")]
     Rebalance(operation::Apply),
     /// Move a replica of a shard from one node to another.
     #[command(after_help = "Examples:

@@ -117,11 +117,11 @@ struct Scope {
     #[arg(long = "track", value_name = "TRACK,...")]
     track_ids: Vec<String>,
     /// The markets to promote in. Default: all.
-    #[arg(long, alias = "market", value_name = "MARKET,...")]
+    #[arg(long, visible_alias = "market", value_name = "MARKET,...")]
     #[arg(value_parser = |typed: &str| opt_in::targets(typed, str::to_uppercase))]
     markets: Option<OptInList>,
     /// The surfaces to promote on. Default: all.
-    #[arg(long, alias = "surface", value_name = "SURFACE,...")]
+    #[arg(long, visible_alias = "surface", value_name = "SURFACE,...")]
     #[arg(value_parser = |typed: &str| opt_in::targets(typed, str::to_lowercase))]
     surfaces: Option<OptInList>,
     /// The length of time that the figures cover, at most 366d.

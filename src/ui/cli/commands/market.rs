@@ -1,4 +1,4 @@
-//! `andante simulate`: many campaigns on the pacing code, offline or on a cluster.
+//! `andante simulate`: many campaigns on the pacing code, without a cluster.
 
 mod replay;
 mod requests;
@@ -11,20 +11,16 @@ use std::{
 };
 
 use andante_files::value;
-use andante_tools::{
-    backtest::KnownWeek,
-    market::{
-        self, Allocation, Contents, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, Options, Report, Reports, Resilience, Shocks,
-        Situation,
-    },
+use andante_tools::market::{
+    self, Allocation, Contents, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, KnownWeek, Options, Report, Reports, Resilience,
+    Shocks, Situation,
 };
 use andante_ui_shared::{
     campaign::sheet::Reading,
-    connect::Common,
     failure::Failure,
     look::{self, percent},
     output::Output,
-    time, typed,
+    typed,
 };
 use comfy_table::CellAlignment;
 use serde::Serialize;
@@ -35,20 +31,18 @@ const MAPPING_HELP: &str = "Say what the columns with other names hold. They may
 /// Options of `andante simulate`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  andante simulate --slate-length 10 --cost-limit 1%
-  andante simulate --slate-length 10 --days 7 --nodes 5 --requests 300000
-  andante simulate --replay requests.csv --campaign-file campaigns.csv --report replay.html
-  andante simulate --live --flight 10m --campaigns 50 --requests 6000")]
-// A report has a slate length and limits of its own.
-#[command(group = clap::ArgGroup::new("has_length").args(["slate_length", "report"]).multiple(true))]
+  andante simulate --cost-limit 1%
+  andante simulate --days 7 --nodes 5 --requests 300000
+  andante simulate --replay requests.csv --campaign-file campaigns.csv --report replay.html")]
+// A report has limits of its own.
 #[command(group = clap::ArgGroup::new("has_limit").args(["cost_limit", "report"]).multiple(true))]
 #[command(mut_arg("mapped", |option| option.value_parser(requests::mapping).help(MAPPING_HELP).long_help(None)))]
 pub(crate) struct Args {
     /// Number of campaigns, from 2 to 2,000.
     #[arg(long, value_name = "N", default_value_t = 240, value_parser = clap::value_parser!(u64).range(2..=2_000))]
     campaigns: u64,
-    /// The plays that the smallest and the largest budget pay for, such as 10-100. Default: from 3 to two thirds of the
-    /// requests, with most budgets small.
+    /// The plays that the smallest and the largest budget pay for, such as 10-100. Default: from 10 to half of
+    /// what a campaign's tracks can get.
     #[arg(long, value_name = "MIN-MAX", value_parser = plays)]
     plays: Option<[u64; 2]>,
     /// Length of the campaigns in days, from 1 to 31.
@@ -73,9 +67,6 @@ pub(crate) struct Args {
     /// Number of nodes, from 1 to 64. The requests are spread evenly over them.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
     nodes: u64,
-    /// Let the callers ask for ten slots. By default they rank with offers and claim those in a slate of 30 tracks.
-    #[arg(long)]
-    slots: bool,
     /// How the callers report their placements.
     #[arg(long, value_enum, default_value = "mixed")]
     reports: Reports,
@@ -88,15 +79,11 @@ pub(crate) struct Args {
     /// Give the promoted tracks no relevance in the first request, and send a hundred requests with extreme relevances.
     #[arg(long)]
     odd_input: bool,
-    /// Let the callers build slates of this length, from 1 to 100, and send it with each request. The campaigns then have
-    /// one or two tracks from the head, the middle or the tail.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
-    slate_length: Option<u32>,
-    /// Let the callers build the same slates and claim only the tracks that a boost has moved, without sending the length.
-    #[arg(long, requires = "slate_length", conflicts_with_all = ["cost_limit", "opt_ins", "unprotected", "organic_depth"])]
-    withhold_length: bool,
+    /// The length of the callers' slates, from 1 to 100.
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
+    slate_length: u32,
     /// Limit the listener cost of each surface to this share, such as 1%.
-    #[arg(long, value_name = "SHARE", requires = "has_length", value_parser = typed::share)]
+    #[arg(long, value_name = "SHARE", value_parser = typed::share)]
     cost_limit: Option<f64>,
     /// Limit the displaced share of each surface to this share, as the cluster setting of this name does. Default: 25%.
     #[arg(long, value_name = "SHARE", requires = "has_limit", value_parser = typed::share)]
@@ -105,17 +92,17 @@ pub(crate) struct Args {
     #[arg(long, value_name = "SHARE", requires = "has_limit", value_parser = typed::share)]
     opt_ins: Option<f64>,
     /// Let campaigns displace each other's tracks, as the cluster setting protect_rivals=false does.
-    #[arg(long, requires = "has_length")]
+    #[arg(long)]
     unprotected: bool,
     /// Let labels or rankers depart from the ideal in this way.
-    #[arg(long, value_enum, requires = "slate_length", conflicts_with_all = ["withhold_length", "live"])]
+    #[arg(long, value_enum)]
     situation: Option<Situation>,
     /// Draw shocks from the seed: batches, outages, crashes, and reports that stall, get lost or come in any order. The
     /// budgets then need at most a quarter of their opportunities.
-    #[arg(long, requires = "slate_length", conflicts_with_all = ["live", "replay", "late", "report_after", "speed", "flight"])]
+    #[arg(long, conflicts_with_all = ["replay", "late", "report_after", "speed", "flight"])]
     shocks: bool,
     /// Let the callers ask that candidates down to this rank are not promoted, from 1 to 500.
-    #[arg(long, value_name = "N", requires = "has_length", value_parser = clap::value_parser!(u32).range(1..=500))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=500))]
     organic_depth: Option<u32>,
     /// The mean number of slates in a listener's visit, from 1 to 5. After each slate, the visit ends with a chance of
     /// one in N, and at the latest after five slates. No track is played twice in a visit.
@@ -149,23 +136,19 @@ pub(crate) struct Args {
     campaign_file: Option<PathBuf>,
     /// Take the first candidates of each request as your own slate, in the order of the file. By default, a slate has the
     /// most relevant ones.
-    #[arg(long, requires_all = ["replay", "has_length"], conflicts_with_all = ["withhold_length", "slots", "situation"])]
+    #[arg(long, requires = "replay", conflicts_with = "situation")]
     own_slate: bool,
     /// Replay with the default settings at several limits on listener cost, and write the results to this HTML file.
-    /// Slates then have 10 tracks unless you give --slate-length.
-    #[arg(long, value_name = "FILE", requires = "replay", conflicts_with_all = ["withhold_length", "slots"])]
+    #[arg(long, value_name = "FILE", requires = "replay")]
     report: Option<PathBuf>,
     #[command(flatten)]
     reading: Reading,
-    /// Play the market on the cluster at --addr, in real time. The command creates campaigns there and deletes them
-    /// afterwards. Use a test cluster.
-    #[arg(long, conflicts_with_all = ["nodes", "known_week", "cost_limit", "opt_ins", "unprotected", "late", "replay"])]
-    live: bool,
     /// Seed from which tracks, listeners and outcomes are generated.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    #[command(flatten)]
-    pub(crate) common: Common,
+    /// Print the result as JSON.
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 /// The JSON of a simulation. Only a replay has the last two keys.
@@ -208,10 +191,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             return Err(Failure::usage(format!("{option} must be from {least} to {most}, but is {value}")).into());
         }
     }
-    if args.live && args.report_after.is_some_and(|delay_ms| delay_ms > DAY_MS / 6) {
-        return Err(Failure::usage("--report-after must be at most 4h with --live").into());
-    }
-    let output = Output::new(args.common.json);
+    let output = Output::new(args.json);
     let (recording, notes) = args.replay.as_deref().map(|path| replay::read(path, &args)).transpose()?.unzip();
     let notes = notes.unwrap_or_default();
     let options = Options {
@@ -223,13 +203,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         known_week: args.known_week,
         rescale: args.rescale,
         nodes: args.nodes as usize,
-        slots: args.slots,
         reports: args.reports,
         disliked: args.disliked,
         edits: args.edits,
         odd_input: args.odd_input,
         slate_length: args.slate_length,
-        withholds_length: args.withhold_length,
         own_slates: args.own_slate,
         organic_depth: args.organic_depth.unwrap_or(0),
         slates: args.slates,
@@ -253,27 +231,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     notes.iter().for_each(|note| output.note(format_args!("note: {note}")));
     let recording = options.recording.clone();
-    let report = if args.live {
-        output.note(format_args!(
-            "the flight lasts {}, and then the command waits for the last outcomes",
-            time::length(options.flight_ms)
-        ));
-        market::run_live(&options, &args.common.client()?).await?
-    } else {
-        replay::with_progress(options, 1, output, market::run).await?
-    };
-    if args.common.json {
+    let report = replay::with_progress(options, 1, output, market::run).await?;
+    if args.json {
         let read = recording.as_ref().map(|recording| recording.contents());
         let moved = recording.as_ref().and_then(|recording| recording.moved_note());
         let assumptions = moved.into_iter().chain(notes).collect();
         writeln!(stdout(), "{}", serde_json::to_string(&Printed { report: &report, read, assumptions })?)?;
     } else {
         print(&report, &args)?;
-    }
-    if args.slate_length.is_none() {
-        output.note(
-            "note: these callers also pay for tracks that they play anyway. Add --slate-length to ask as a ranker does",
-        );
     }
     Ok(if report.overspend_micros == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -323,15 +288,8 @@ fn print(report: &Report, args: &Args) -> std::io::Result<()> {
         writeln!(out, "old price     {} placements later than two seconds after an edit", report.at_old_price)?;
     }
     writeln!(out, "overspent     {} micros", report.overspend_micros)?;
-    if args.slate_length.is_none() && args.replay.is_none() {
-        let equal = report.equal_share * 100.0;
-        writeln!(
-            out,
-            "equals        identical campaigns split their plays {equal:.1} : {:.1} at worst",
-            100.0 - equal
-        )?;
-    }
-    if let Some(exchange) = report.exchange.filter(|_| args.nodes > 1) {
+    if args.nodes > 1 {
+        let exchange = report.exchange;
         let reports = exchange.reports;
         let calls = exchange.calls_for_tokens;
         writeln!(

@@ -12,11 +12,10 @@ use std::{
 
 use andante_api::v1::{self, OperationKind, OperationState};
 use andante_client::{CallError, Client};
-use andante_cluster::directory::SEVERAL_NODES;
 use andante_files::value;
 use andante_ui_shared::{
     connect::{Common, new_request_id},
-    failure::{Failure, REFUSED},
+    failure::Failure,
     input::read_bounded,
     operation::{
         get, list, loads, make_plan,
@@ -379,11 +378,6 @@ async fn start(spec: v1::OperationSpec, plan: Option<v1::OperationPlan>, how: Ho
         ..spec
     };
     let kind = spec.kind();
-    // An older node would ignore all nodes but the first.
-    if !spec.other_node_ids.is_empty() && client.cluster_status().await?.feature_level < SEVERAL_NODES {
-        let why = format!("several nodes in one plan need feature level {SEVERAL_NODES}. Finish the upgrade first");
-        return Err(Failure::new(REFUSED, why).into());
-    }
     if how.dry_run {
         show(&client, output, &spec, make_plan(&client, spec.clone(), plan).await?).await?;
         return Ok(ExitCode::SUCCESS);

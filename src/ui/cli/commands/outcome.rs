@@ -47,7 +47,7 @@ pub(crate) struct Args {
     #[arg(long, value_enum, ignore_case = true, required_unless_present = "file")]
     kind: Option<OutcomeKind>,
     /// How long the track was played, such as 187s or 3m. Required with --kind stream and with --last.
-    #[arg(long = "length", alias = "stream-ms", value_name = "TIME")]
+    #[arg(long = "length", value_name = "TIME")]
     #[arg(value_parser = typed::milliseconds, required_if_eq("kind", "stream"))]
     stream_ms: Option<u64>,
     /// Mark this as the last report of the play, with --length as its total length. If the play does not bill, its

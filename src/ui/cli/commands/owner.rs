@@ -7,7 +7,6 @@ use std::process::ExitCode;
 
 use andante_api::v1::{self, Owner};
 use andante_client::Client;
-use andante_files::value::money_text;
 use andante_rules::standing::signed_money;
 use andante_ui_shared::{
     connect::Common,
@@ -60,20 +59,6 @@ enum Command {
   andante owner set-terms --default
   andante owner set-terms northlight --set min-price=0.02 --set max-campaigns=2000")]
     SetTerms(SetTerms),
-    /// Replace an owner's credit limit together with its payments.
-    ///
-    /// What the owner owed before it had a limit uses no credit. To change the limit and keep the payments, use
-    /// `set-terms` with the term credit-limit.
-    #[command(after_help = "Examples:
-  andante owner set-credit northlight 5000.00
-  andante owner set-credit northlight none")]
-    SetCredit {
-        #[command(flatten)]
-        named: Named,
-        /// The limit, such as 5000.00, or `none`. It replaces the earlier limit together with its payments. Required.
-        #[arg(value_name = "AMOUNT", value_parser = limit)]
-        limit: Limit,
-    },
     /// Record a payment, which adds to the owner's credit.
     #[command(after_help = "Examples:
   andante owner pay northlight 1200.00 --reference transfer-4711
@@ -145,19 +130,15 @@ struct SetTerms {
     /// Remove the owner's own terms, or with --default the default terms.
     #[arg(long, conflicts_with = "set")]
     remove: bool,
+    /// Let the credit count all payments and all debts. An account from an older release may ignore some, which `owner get`
+    /// shows as its offset.
+    #[arg(long, conflicts_with = "default")]
+    clear_offset: bool,
     /// Only show the terms and the campaigns that would not fit.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     common: Common,
-}
-
-/// A credit limit in micros, if there is one.
-#[derive(Debug, Clone, Copy)]
-struct Limit(Option<u64>);
-
-fn limit(text: &str) -> Result<Limit, String> {
-    Ok(Limit(if text.trim().eq_ignore_ascii_case("none") { None } else { Some(typed::money(text)?) }))
 }
 
 fn assignment(text: &str) -> Result<(&'static Term, String), String> {
@@ -183,7 +164,6 @@ impl Args {
             | Command::SetTerms(SetTerms { common, .. }) => common,
             Command::Get(named)
             | Command::Reinstate(named)
-            | Command::SetCredit { named, .. }
             | Command::Pay { named, .. }
             | Command::Suspend { named, .. } => &named.common,
         }
@@ -213,19 +193,6 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         Command::Journal { owner, .. } => journal::show(&client, owner.unwrap_or_default(), output).await?,
         Command::SetTerms(args) => set_terms(&client, args, output).await?,
-        Command::SetCredit { named: Named { owner, .. }, limit: Limit(credit_limit_micros) } => {
-            let set = client.set_credit_limit(v1::SetCreditLimitRequest { owner, credit_limit_micros }).await?;
-            let usage = usage_after(&client, set.owner.as_ref(), output).await;
-            output.result(&set, |set| summary(set.owner.as_ref(), usage))?;
-            warn(&set.warnings, output);
-            if set.cancelled_payments_micros > 0 {
-                output.note(format!(
-                    "warning: payments of {} no longer add to the credit. To count them again, run `set-credit` with none, \
-                     and then `set-terms` with --set credit-limit=AMOUNT",
-                    money_text(set.cancelled_payments_micros)
-                ));
-            }
-        }
         Command::Pay { named: Named { owner, .. }, amount, reference, correct } => {
             let known = super::adjust::is_known(&client, &owner).await;
             let paid = client
@@ -275,11 +242,18 @@ async fn usage_after(client: &Client, owner: Option<&Owner>, output: Output) -> 
 
 async fn set_terms(client: &Client, args: SetTerms, output: Output) -> anyhow::Result<()> {
     let owner = args.owner.unwrap_or_default();
-    let own = with_assignments(terms::read(client, &owner).await?.own_terms.unwrap_or_default(), &args.set)?;
-    // A node of feature level 5 ignores the mask, so the request has the other terms too.
-    let paths = args.set.iter().map(|(term, _)| term.field.to_owned()).collect();
-    let (terms, update_mask) = (!args.remove).then_some((own, prost_types::FieldMask { paths })).unzip();
-    let request = v1::SetTermsRequest { owner, terms, dry_run: args.dry_run, update_mask, etag: String::new() };
+    let mut request =
+        v1::SetTermsRequest { owner, dry_run: args.dry_run, clear_offset: args.clear_offset, ..Default::default() };
+    if args.clear_offset && args.set.is_empty() && !args.remove {
+        // An owner without terms of its own must not get any.
+        let present = terms::read(client, &request.owner).await?;
+        request.terms = present.own_terms;
+        request.etag = present.terms_etag;
+    } else if !args.remove {
+        let paths = args.set.iter().map(|(term, _)| term.field.to_owned()).collect();
+        request.terms = Some(with_assignments(v1::OwnerTerms::default(), &args.set)?);
+        request.update_mask = Some(prost_types::FieldMask { paths });
+    }
     let set = client.set_terms(request).await.map_err(|error| terms::named(error.into()))?;
     output.result(&set, |set| {
         let mut lines = vec![terms_table(&set.owner.clone().unwrap_or_default())];

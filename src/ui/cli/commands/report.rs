@@ -43,7 +43,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME", value_parser = typed::filter)]
     campaign: Option<String>,
     /// Include only campaigns with this tag, written as `key` or `key=value`.
-    #[arg(long = "tag", alias = "label", value_name = "TAG", value_parser = typed::label_filter)]
+    #[arg(long = "tag", value_name = "TAG", value_parser = typed::label_filter)]
     label: Option<String>,
     /// Also estimate the listeners, the new ones and those who saved. A report by artist always does. The period must
     /// consist of whole months, or of whole weeks among the last six.

@@ -4,7 +4,7 @@ mod slate;
 mod slate_view;
 pub(super) mod view;
 
-use std::{mem::take, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 use andante_api::v1::ScoreRequest;
 use andante_files::{json::Document, value};
@@ -25,10 +25,10 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Options of `andante score`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.1 --slate-length 1 --build-slate
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.1 --slate-length 1
   andante score --listener anna --market SE --candidate seed:2,b:1,nl-01:0.9 --slate-length 2 --own-slate --pinned seed
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers --slate-length 1
-  andante score --listener anna --market SE --candidate nl-01:0.9 --offers --explain
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --slate-length 1 --explain
   andante score --file request.json --json")]
 pub(crate) struct Args {
     /// A stable, pseudonymous id of the listener. Required unless --file is given.
@@ -50,7 +50,7 @@ pub(crate) struct Args {
     )]
     candidates: Vec<Candidates>,
     /// Get the finished slate of --slate-length tracks, as a ranker does. Each promoted track has a token for `andante
-    /// outcome`, and its price is reserved.
+    /// outcome`, and its price is reserved. This is the default.
     #[arg(long)]
     build_slate: bool,
     /// Like --build-slate, but the first --slate-length candidates are your slate, and keep their order.
@@ -60,25 +60,20 @@ pub(crate) struct Args {
     #[arg(long = "pinned", value_name = "TRACK,...", value_delimiter = ',', requires = "own_slate")]
     pinned_track_ids: Vec<String>,
     /// Request offers, which reserve nothing until you claim them. The table ranks the tracks by `boosted`, which is
-    /// relevance × (1 + score). With --json, the scores are in `offers`.
+    /// relevance × (1 + score).  --explain, --dry-run and --cutoff imply this.
     #[arg(long)]
     offers: bool,
     /// Show what each campaign decided about its tracks, and why.
     #[arg(long)]
     explain: bool,
-    /// Mark a preview whose relevances are made up. The node learns nothing from the request, and leaves it out of
-    /// the decision log.
-    #[arg(long, conflicts_with = "offers")]
+    /// Make a trial, from which the node learns nothing. Its offers cannot be claimed.
+    #[arg(long)]
     dry_run: bool,
     /// The listener's group in your experiment, from 0 to 65535. Default: 0, which means no experiment.
     #[arg(long)]
     arm: Option<u16>,
-    /// Let Andante choose up to this many placements, instead of making offers. Each placement has a token for `andante
-    /// outcome`. Default: 0.
-    #[arg(long)]
-    slots: Option<u32>,
-    /// The number of tracks that you will play. Campaigns then bid only to move tracks into that slate, and with --slots
-    /// the reply has the finished slate.
+    /// The number of tracks that you will play. Campaigns bid only to move tracks into that slate. Required unless
+    /// the file has it.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     slate_length: Option<u32>,
     /// The lowest relevance in the slate that your own rules build without promotion. Default: the slate has the most
@@ -94,14 +89,6 @@ pub(crate) struct Args {
     /// Tracks that the listener has skipped. They are not promoted.
     #[arg(long = "skipped", value_name = "TRACK,...", value_delimiter = ',')]
     skipped_track_ids: Vec<String>,
-    /// The number of tracks to which the cluster's promoted share applies, without the other effects of --slate-length.
-    /// Default: the share applies to the candidates.
-    #[arg(long, value_name = "N", value_parser = typed::count)]
-    slate_size: Option<u32>,
-    /// Shorten the time in which the placements can be billed, such as to 5m. They then have no late window, so a later
-    /// play is free. With --offers, give it to `andante claim` instead. Default: each campaign's hold time.
-    #[arg(long = "hold", alias = "hold-ms", value_name = "TIME", value_parser = typed::milliseconds)]
-    hold_ms: Option<u64>,
     /// The name of the model that computed the relevances. Default: none.
     #[arg(long)]
     model: Option<String>,
@@ -116,9 +103,10 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.common.json);
     let request = args.request()?;
-    let packed = ["track_ids", "relevances"].map(|field| (field.to_owned(), "--candidate".to_owned())).to_vec();
-    let wording = if args.candidates.is_empty() { wording } else { wording.with_file(&packed) };
-    if args.build_slate || args.own_slate {
+    if request.slate_length == 0 {
+        return Err(Failure::usage("the number of tracks that you will play is missing. Add --slate-length").into());
+    }
+    if args.build_slate || args.own_slate || !request.offers {
         let pinned = args.pinned_track_ids.iter().map(|track| value::clean(track)).collect();
         let request = slate::request(request, args.own_slate, pinned)?;
         slate::build(&args.common.client()?, &request, output, &wording).await?;
@@ -127,11 +115,6 @@ pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
     let answer = args.common.client()?.score(request.clone()).await;
     let answer = answer.map_err(|error| Failure::from(error).worded(&wording))?;
     output.result(&answer, |answer| view::describe(&request, answer))?;
-    if request.slate_length == 0 && request.cutoff == 0.0 {
-        output.note(
-            "note: add --slate-length to ask as a ranker does. Without it, tracks that you play anyway get offers too",
-        );
-    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -156,18 +139,9 @@ impl Args {
             request.candidates = self.candidates.iter().flat_map(|Candidates(list)| list.clone()).collect();
             (request.track_ids, request.relevances) = (Vec::new(), Vec::new());
         }
-        request.offers |= self.offers;
         request.explain |= self.explain;
         request.dry_run |= self.dry_run;
         request.arm = self.arm.map_or(request.arm, u32::from);
-        // A node that is too old for offers refuses packed lists. It would answer `candidates` with a preview, which
-        // can look like a reply without offers.
-        if request.offers && request.track_ids.is_empty() && request.relevances.is_empty() {
-            let candidates = take(&mut request.candidates).into_iter();
-            (request.track_ids, request.relevances) = candidates.map(|one| (one.track_id, one.relevance)).unzip();
-        }
-        request.slots = self.slots.unwrap_or(request.slots);
-        request.slate_size = self.slate_size.unwrap_or(request.slate_size);
         request.slate_length = self.slate_length.unwrap_or(request.slate_length);
         request.cutoff = self.cutoff.unwrap_or(request.cutoff);
         request.organic_depth = self.organic_depth.unwrap_or(request.organic_depth);
@@ -175,7 +149,7 @@ impl Args {
         if !self.skipped_track_ids.is_empty() {
             request.skipped_track_ids = self.skipped_track_ids.iter().map(|track| value::clean(track)).collect();
         }
-        request.hold_ms = self.hold_ms.unwrap_or(request.hold_ms);
+        request.offers |= self.offers || request.explain || request.dry_run || request.cutoff != 0.0;
         Ok(completed(request))
     }
 }
@@ -201,7 +175,7 @@ mod tests {
     use andante_files::text;
 
     const PLAIN: &str = concat!(
-        r#"{"listener_id": "anna", "surface": "mix", "market": "SE", "slots": 1, "hold_ms": 60000, "#,
+        r#"{"listener_id": "anna", "surface": "mix", "market": "SE", "slate_length": 1, "arm": 60000, "#,
         r#""model": "tower-3", "candidates": [{"track_id": "t-1", "relevance": 0.9}, "#,
         r#"{"track_id": "t-2", "relevance": 4}]}"#,
     );
@@ -213,8 +187,8 @@ mod tests {
             surface: "mix".into(),
             market: "SE".into(),
             candidates: vec![of("t-1", 0.9), of("t-2", 4.0)],
-            slots: 1,
-            hold_ms: 60_000,
+            slate_length: 1,
+            arm: 60_000,
             model: "tower-3".into(),
             ..Default::default()
         }
@@ -233,9 +207,9 @@ mod tests {
             ("camelCase of candidates", with("track_id", "trackId")),
             ("numbers as text", with("60000", "\"60000\"")),
             ("numbers of pandas", with("60000", "60000.0")),
-            ("slots of pandas", with("\"slots\": 1", "\"slots\": 1.0")),
+            ("length of pandas", with("\"slate_length\": 1", "\"slate_length\": 1.0")),
             ("exponent", with("60000", "6e4")),
-            ("null", with("\"slots\"", "\"request_id\": null, \"slots\"")),
+            ("null", with("\"slate_length\"", "\"request_id\": null, \"slate_length\"")),
             ("relevance as text", with("0.9", "\"0.9\"")),
             ("decimal comma", with("0.9", "\"0,9\"")),
             ("relevance of pandas", with("4}", "4.0}")),
@@ -257,7 +231,7 @@ mod tests {
             (with("\"relevance\": 4", "\"score\": 4"), "line 1, candidates[1]: unknown field `score`"),
             (with(", \"relevance\": 4", ""), "line 1, candidates[1].relevance: the value is missing. Write a number"),
             (with("0.9", "\"high\""), "line 1, candidates[0].relevance: \"high\" is not a number like 0.5"),
-            (with("60000", "-1"), "line 1, hold_ms: -1 is below 0"),
+            (with("60000", "-1"), "line 1, arm: -1 is below 0"),
             (format!("{PLAIN}\n{PLAIN}").into_bytes(), "line 2: a second request"),
             (b"\n".to_vec(), "the file contains no request"),
             (b"track_id,relevance\n".to_vec(), "line 1: this is not valid JSON"),
@@ -289,10 +263,8 @@ mod tests {
         let path = file.path().to_str().expect("is text");
         let changed = |args: &[&str]| request(&[&["--file", path][..], args].concat());
         assert_eq!(changed(&[]), plain());
-        assert_eq!(changed(&["--slots", "0"]), ScoreRequest { slots: 0, ..plain() });
+        assert_eq!(changed(&["--slate-length", "2"]), ScoreRequest { slate_length: 2, ..plain() });
         assert_eq!(changed(&["--surface", "radio"]), ScoreRequest { surface: "radio".into(), ..plain() });
-        assert_eq!(changed(&["--hold", "0"]), ScoreRequest { hold_ms: 0, ..plain() });
-        assert_eq!(changed(&["--hold", "5m"]), ScoreRequest { hold_ms: 300_000, ..plain() });
         assert_eq!(changed(&["--market", "no"]), ScoreRequest { market: "NO".into(), ..plain() });
         assert_eq!(changed(&["--listener", "ben"]), ScoreRequest { listener_id: "ben".into(), ..plain() });
         assert_eq!(changed(&["--model", ""]), ScoreRequest { model: String::new(), ..plain() });
@@ -303,17 +275,19 @@ mod tests {
     #[test]
     fn options_alone_have_their_defaults() {
         let scored = request(&["--listener", "anna", "--market", "SE", "--candidate", "t-1:0.9, t-2:4"]);
-        let expected = ScoreRequest { surface: "radio".into(), slots: 0, hold_ms: 0, model: String::new(), ..plain() };
+        let expected =
+            ScoreRequest { surface: "radio".into(), slate_length: 0, arm: 0, model: String::new(), ..plain() };
         assert_eq!(scored, expected);
         assert!(Cli::try_parse_from(["cli", "--listener", "anna", "--market", "SE"]).is_err(), "without candidates");
     }
 
     #[test]
-    fn offers_are_requested_with_packed_lists() {
+    fn the_options_that_only_offers_have_imply_them() {
         let typed = ["--listener", "anna", "--market", "SE", "--candidate", "t-1:0.9,t-2:-0.003"];
-        let asked = request(&[&typed[..], &["--offers", "--explain", "--arm", "7"]].concat());
-        assert_eq!((asked.offers, asked.explain, asked.arm, asked.candidates), (true, true, 7, vec![]));
-        assert_eq!((asked.track_ids.join(","), asked.relevances), ("t-1,t-2".into(), vec![0.9, -0.003]));
+        assert!(!request(&typed).offers);
+        for option in ["--offers", "--explain", "--dry-run", "--cutoff=0.5"] {
+            assert!(request(&[&typed[..], &[option]].concat()).offers, "{option}");
+        }
         assert!(Cli::try_parse_from([&["cli"][..], &typed, &["--arm", "65536"]].concat()).is_err());
     }
 
@@ -322,10 +296,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, r#"{"trackIds": ["t"], "relevances": [0.5], "offers": true, "arm": 2}"#).expect("writes");
         let path = file.path().to_str().expect("is text");
-        for (more, track, relevance) in [(&[][..], "t", 0.5), (&["--candidate", "x:1"][..], "x", 1.0)] {
-            let asked = request(&[&["--file", path][..], more].concat());
-            assert_eq!((asked.offers, asked.arm, asked.candidates), (true, 2, vec![]));
-            assert_eq!((asked.track_ids.concat(), asked.relevances), (track.into(), vec![relevance]));
-        }
+        assert_eq!(request(&["--file", path]).track_ids, ["t"]);
+        let asked = request(&["--file", path, "--candidate", "x:1"]);
+        assert_eq!((asked.offers, asked.arm, asked.track_ids, asked.relevances), (true, 2, vec![], vec![]));
+        assert_eq!(asked.candidates, [Candidate { track_id: "x".into(), relevance: 1.0 }]);
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct SpecArgs {
     #[arg(long, value_parser = typed::text)]
     owner: Option<String>,
     /// Tags for finding and grouping campaigns, such as genre=folk,lang=sv. Default for a new campaign: none.
-    #[arg(long = "tag", alias = "label", value_name = "KEY=VALUE,...")]
+    #[arg(long = "tag", value_name = "KEY=VALUE,...")]
     pub(super) labels: Vec<String>,
     /// The ids of the tracks to promote, at most 500. Required for a new campaign.
     #[arg(long = "track", value_name = "ID,...")]
@@ -84,10 +84,10 @@ pub(crate) struct SpecArgs {
     #[arg(long, value_enum, ignore_case = true)]
     billable: Option<BillableKind>,
     /// How long a play must last to count as a stream. Default for a new campaign: 30s.
-    #[arg(long = "min-stream", alias = "min-stream-ms", value_name = "TIME", value_parser = typed::milliseconds)]
+    #[arg(long = "min-stream", value_name = "TIME", value_parser = typed::milliseconds)]
     min_stream_ms: Option<u64>,
     /// How long a placement can be billed after it is handed out, from 10s to 1h. Default for a new campaign: 45m.
-    #[arg(long = "hold", alias = "hold-ms", value_name = "TIME", value_parser = typed::milliseconds)]
+    #[arg(long = "hold", value_name = "TIME", value_parser = typed::milliseconds)]
     hold_ms: Option<u64>,
     /// How long after the hold time a play can still be billed or reversed, such as 7d, at most 35d, or `none`. A late
     /// play bills only if money is left. Default for a new campaign: the cluster's setting.
@@ -108,7 +108,7 @@ pub(crate) struct SpecArgs {
     #[arg(long, value_name = "N", value_parser = typed::count_or_none)]
     frequency_cap: Option<u32>,
     /// The period that --frequency-cap applies to, from 1m to 7d. Default for a new campaign: 1d.
-    #[arg(long = "frequency-window", alias = "frequency-window-ms", value_name = "TIME")]
+    #[arg(long = "frequency-window", value_name = "TIME")]
     #[arg(value_parser = typed::milliseconds)]
     frequency_window_ms: Option<u64>,
     /// The share of placements that you expect to be billed, above 0 and at most 1. Pacing uses it until it has

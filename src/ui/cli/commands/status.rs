@@ -28,7 +28,7 @@ pub(super) struct Args {
     #[arg(long)]
     watch: bool,
     /// Time between updates with --watch, from 1s to 60s. A number without a unit means milliseconds.
-    #[arg(long = "every", alias = "every-ms", value_name = "TIME")]
+    #[arg(long = "every", value_name = "TIME")]
     #[arg(default_value_t = 2_000, value_parser = typed::milliseconds_within::<1_000, 60_000>)]
     every_ms: u64,
     #[command(flatten)]
@@ -152,7 +152,7 @@ fn describe(status: &GetClusterStatusResponse) -> String {
         funnels.add_row(std::iter::once(surface.to_owned()).chain(counts.map(|count| count.to_string())));
     }
     let funnels = if funnels.is_empty() { String::new() } else { format!("{funnels}\n") };
-    let mut costs = table(["surface", "listener cost", "limit", "displaced share", "not measured", "effect"]);
+    let mut costs = table(["surface", "listener cost", "limit", "displaced share", "effect"]);
     costs.add_rows(status.listener_costs.iter().map(andante_ui_shared::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
     let unspent = andante_ui_shared::status::unspent(status).map(|line| format!("{line}\n")).unwrap_or_default();

@@ -6,11 +6,10 @@ mod list;
 use std::process::ExitCode;
 
 use andante_api::v1::{self, BlockedTrack};
-use andante_base::feature::{FINISH_UPGRADE, OWNER_TERMS};
 use andante_client::{CallError, Client};
 use andante_ui_shared::{
     connect::Common,
-    failure::{Failure, NOT_FOUND, REFUSED},
+    failure::{Failure, NOT_FOUND},
     look::{self, counted, in_line},
     output::Output,
     time,
@@ -126,7 +125,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Export(args) => return list::export(args, &client, output).await,
         Command::Remove(args) => return import::remove(args, &client, output).await,
         Command::Block { track, reason, owner, .. } => {
-            let owner = of_owner(&client, owner).await?;
+            let owner = owner.unwrap_or_default();
             let mut ids = titles::ids_of_isrc(&client, &track).await;
             let is_promoted =
                 async || campaigns_with(&client, &track, &owner).await.map(|page| !page.campaigns.is_empty());
@@ -144,7 +143,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             }
         }
         Command::Unblock { track, owner, .. } => {
-            let owner = of_owner(&client, owner).await?;
+            let owner = owner.unwrap_or_default();
             let ids = titles::ids_of_isrc(&client, &track).await;
             let mut not_blocked = None;
             let mut has_unblocked = false;
@@ -191,15 +190,6 @@ async fn block(client: &Client, track: &str, reason: String, owner: &str, output
         Err(_) => {}
     }
     Ok(())
-}
-
-/// The owner for a request. An older node would ignore it, and apply the request to all campaigns.
-async fn of_owner(client: &Client, owner: Option<String>) -> anyhow::Result<String> {
-    if owner.is_some() && client.server_info().await?.feature_level < OWNER_TERMS {
-        let why = format!("--owner needs feature level {OWNER_TERMS}. {FINISH_UPGRADE}");
-        return Err(Failure::new(REFUSED, why).into());
-    }
-    Ok(owner.unwrap_or_default())
 }
 
 async fn campaigns_with(client: &Client, track: &str, owner: &str) -> Result<v1::ListCampaignsResponse, CallError> {

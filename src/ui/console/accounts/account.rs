@@ -49,7 +49,6 @@ struct Forms {
     payment: [Control; 2],
     adjustment: [Control; 4],
     reason: Control,
-    limit: Option<Control>,
     life: Control,
     /// The id of the call that would create a token.
     request: u64,
@@ -77,7 +76,6 @@ fn page(visit: &Visit, state: &State, typed: &Fields, errors: Errors) -> Respons
             control(entry::WHY),
         ],
         reason: control(entry::REASON),
-        limit: state.awaits_upgrade.then(|| control(entry::LIMIT)),
         life: token::life_input(typed),
         request: visit.info.now_ms,
         tokens: state.access_tokens.iter().map(described).collect(),
@@ -123,7 +121,7 @@ pub(super) async fn send(mut visit: Visit, form: Fields) -> Answer {
         return Ok(page(&visit, &state, &form, Errors::default()));
     }
     // Without the journal, a correction would be taken for a new payment. A suspension must work in an outage too.
-    if state.journal.is_none() && !state.awaits_upgrade && matches!(form.get("do"), "payment" | "adjustment") {
+    if state.journal.is_none() && matches!(form.get("do"), "payment" | "adjustment") {
         return Err(Problem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             format!("Nothing was changed. {}", state.missing.join(" ")),
@@ -153,7 +151,6 @@ async fn make(visit: &Visit, call: Call) -> Result<Option<Response>, Failure> {
         Call::Pay(request) => client.record_payment(request).await.map(drop)?,
         Call::Adjust(request) => client.book_adjustment(request).await.map(drop)?,
         Call::Suspend(request) => client.set_suspension(request).await.map(drop)?,
-        Call::SetLimit(request) => client.set_credit_limit(request).await.map(drop)?,
         Call::Revoke(request) => client.revoke_token(request).await.map(drop)?,
         Call::CreateToken(request) => return Ok(Some(token::show(visit, &client.add_owner(request).await?))),
     }

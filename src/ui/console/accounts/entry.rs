@@ -2,7 +2,7 @@
 
 use andante_api::v1::{
     AddOwnerRequest, BookAdjustmentRequest, JournalEntry, RecordPaymentRequest, RevokeTokenRequest,
-    SetCreditLimitRequest, SetSuspensionRequest,
+    SetSuspensionRequest,
 };
 use andante_files::value::slug;
 use andante_rules::standing;
@@ -27,8 +27,6 @@ pub(super) const ADJUSTED: Field = ("adjustment-amount", ["Amount", ""]);
 pub(super) const ID: Field = ("adjustment-id", ["Number", "Such as that of a credit note. Each counts once."]);
 pub(super) const WHY: Field = ("adjustment-reason", ["Reason", "The owner reads it in its statement."]);
 pub(super) const REASON: Field = ("reason", ["Reason", "The owner cannot read it."]);
-pub(super) const LIMIT: Field =
-    ("limit", ["Limit with payments", "It replaces the earlier payments. Empty means no limit."]);
 
 /// The call that makes a change.
 #[derive(Debug, PartialEq)]
@@ -36,7 +34,6 @@ pub(super) enum Call {
     Pay(RecordPaymentRequest),
     Adjust(BookAdjustmentRequest),
     Suspend(SetSuspensionRequest),
-    SetLimit(SetCreditLimitRequest),
     CreateToken(AddOwnerRequest),
     Revoke(RevokeTokenRequest),
 }
@@ -53,7 +50,6 @@ pub(super) fn input(form: &Fields, field: &str) -> Option<(&'static str, &'stati
         ("adjustment", "id") => ID,
         ("adjustment", "reason") => WHY,
         (_, "reason") => REASON,
-        (_, "credit_limit_micros") => LIMIT,
         _ => return None,
     };
     Some((name, label))
@@ -66,7 +62,6 @@ pub(super) fn plan(state: &State, form: &Fields, currency: &str) -> Plan {
         "payment" => payment(state, &mut reader, currency),
         "adjustment" => adjustment(state, &mut reader, currency),
         "suspend" | "reinstate" => suspension(state, &mut reader),
-        "limit" => limit(state, &mut reader, currency),
         "token" => Some(new_token(state, form)),
         "revoke" => revocation(state, form.get("token-id")),
         _ => {
@@ -241,23 +236,6 @@ fn suspension(state: &State, reader: &mut Reader) -> Option<(Call, Review)> {
     };
     (state.owner.suspended != suspended)
         .then_some((Call::Suspend(SetSuspensionRequest { owner, suspended, reason }), review))
-}
-
-/// The limit of a cluster whose upgrade is held. Afterwards, the limit is a term.
-fn limit(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, Review)> {
-    let credit_limit_micros = (!reader.form.get(LIMIT.0).is_empty()).then(|| reader.money(LIMIT));
-    let [before, after] = [state.owner.credit_limit_micros, credit_limit_micros]
-        .map(|limit| limit.map_or("No limit".to_owned(), |micros| money(micros, currency)));
-    let owner = state.owner.name.clone();
-    let review = Review {
-        title: format!("Change the credit limit of {owner}?"),
-        changes: vec![[LIMIT.1[0].to_owned(), before, after]],
-        finality: "Earlier payments no longer add to the new limit.",
-        button: "Set the limit",
-        ..Review::default()
-    };
-    let call = Call::SetLimit(SetCreditLimitRequest { owner, credit_limit_micros });
-    (state.owner.credit_limit_micros != credit_limit_micros).then_some((call, review))
 }
 
 fn new_token(state: &State, form: &Fields) -> (Call, Review) {

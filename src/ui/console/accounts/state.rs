@@ -24,9 +24,6 @@ pub(super) struct State {
     /// The tokens that are bound to the owner. Only a seller gets them.
     pub(super) access_tokens: Vec<AccessToken>,
     pub(super) missing: Vec<String>,
-    /// Whether the cluster keeps no journals yet.
-    #[serde(skip)]
-    pub(super) awaits_upgrade: bool,
 }
 
 impl State {
@@ -38,7 +35,6 @@ impl State {
             within(PART_MAX, unless_down(terms::journal(client, name), shard_outage(visit))),
         );
         let mut missing = Missing::of(visit);
-        let awaits_upgrade = journal.as_ref().is_err_and(Problem::needs_upgrade);
         let (owner, usage) = match missing.note("the booked amount", counted) {
             Some(counted) => (counted.owner.unwrap_or_default(), counted.usage),
             None => (Box::pin(terms::read(client, name)).await?, None),
@@ -49,7 +45,7 @@ impl State {
             access_tokens = client.list_tokens(ListTokensRequest {}).await?.access_tokens;
             access_tokens.retain(|token| token.owners.contains(&owner.name));
         }
-        Ok(Self { owner, usage, journal, access_tokens, missing: missing.into_messages(), awaits_upgrade })
+        Ok(Self { owner, usage, journal, access_tokens, missing: missing.into_messages() })
     }
 
     pub(super) fn entries(&self) -> &[JournalEntry] {

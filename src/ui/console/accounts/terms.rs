@@ -88,7 +88,7 @@ async fn page(visit: &Visit, owner: &Owner, edited: Edited) -> Answer {
     let is_default = owner.name.is_empty();
     let mut inherited = inherited(visit, is_default).await?;
     if let Some(terms) = owner.terms.filter(|_| owner.own_terms.is_none()) {
-        // `owner set-credit` gives an owner a limit that is not among its own terms.
+        // An owner whose terms were removed keeps its limit.
         inherited.credit_limit_micros = terms.credit_limit_micros;
     }
     let page = Page {
@@ -142,6 +142,7 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
         update_mask: (!removes).then(|| FieldMask { paths: edited.changed.clone() }),
         etag: owner.terms_etag.clone(),
         dry_run,
+        clear_offset: false,
     };
     match visit.client.set_terms(request).await.map_err(Failure::from) {
         Ok(trial) if dry_run => {

@@ -78,9 +78,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let (listed, error) = match listed {
         Ok(listed) => (listed, None),
         Err(problem) if query.wants_json() => return Err(problem),
-        Err(problem) if problem.status == StatusCode::BAD_REQUEST || problem.needs_upgrade() => {
-            (Listed::default(), Some(problem))
-        }
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => (Listed::default(), Some(problem)),
         Err(problem) => return Err(problem),
     };
     let given = || FILTERS.into_iter().filter(|name| !query.get(name).is_empty());

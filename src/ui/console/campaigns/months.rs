@@ -45,10 +45,7 @@ fn closed(entries: &[JournalEntry]) -> BTreeMap<String, (i64, bool)> {
 impl Months {
     /// The current month, and the earlier ones with money. The latest comes first.
     pub(super) async fn read(visit: &Visit, owner: &str) -> Result<Self, Problem> {
-        let mut months = match terms::journal(&visit.client, owner).await.map_err(Problem::from) {
-            Err(problem) if problem.needs_upgrade() => BTreeMap::new(),
-            journal => closed(&journal?.entries),
-        };
+        let mut months = closed(&terms::journal(&visit.client, owner).await?.entries);
         let today = calendar::day_at(&TimeZone::UTC, visit.info.now_ms);
         let days = std::iter::successors(Some(today), |day| calendar::month(*day).start().checked_sub(1));
         let recent = days.take(RECENT_MONTHS).map(|day| calendar::date(day).strftime("%Y-%m").to_string());

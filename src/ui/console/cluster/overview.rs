@@ -90,7 +90,7 @@ struct Cluster<'a> {
     shards: Vec<ShardRow>,
     traffic: Traffic,
     funnels: Funnels,
-    listener_costs: Vec<[String; 6]>,
+    listener_costs: Vec<[String; 5]>,
     unspent: Option<String>,
     backups: Vec<BackupRow<'a>>,
 }

@@ -104,9 +104,7 @@ pub(super) async fn page(visit: Visit) -> Answer {
     let mut missing = Missing::default();
     let (mut plan, refusal) = match plan {
         Err(problem) if visit.query.wants_json() => return Err(problem),
-        Err(problem) if problem.status == StatusCode::BAD_REQUEST || problem.needs_upgrade() => {
-            (None, Some(problem.text()))
-        }
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, Some(problem.text())),
         other => (missing.note_unless_refused("the plan", other)?, None),
     };
     let status = missing.note_unless_refused("the current placement of the shards", status.map_err(Problem::from))?;

@@ -58,7 +58,6 @@ impl Panel {
             problem.failure.violations().iter().map(|(path, why)| wording.violation(path, why)).collect();
         match invalid.first() {
             Some(why) => Self::saying(&format!("a forecast needs valid settings. {why}")),
-            None if problem.needs_upgrade() => Self::saying("the service does not offer forecasts yet"),
             None => Self::saying(UNAVAILABLE),
         }
     }

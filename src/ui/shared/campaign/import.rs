@@ -16,9 +16,8 @@ use indicatif::ProgressBar;
 use kept::Kept;
 use serde::Serialize;
 use spool::{Limits, Part, Parts};
-use tonic::Code;
 
-use super::{bulk, changes, file, older, sheet::Reading};
+use super::{bulk, changes, file, sheet::Reading};
 use crate::{
     exit_code::PARTLY_DONE,
     failure::{Failure, NOT_FOUND, REFUSED},
@@ -215,16 +214,13 @@ async fn send(client: &Client, mut parts: Parts, bar: &ProgressBar, imported: &m
     let limits = if dry_run { CHECKED_AT_ONCE } else { SENT_AT_ONCE };
     let mut next = parts.next(limits)?;
     let mut done = 0;
-    let level = older::level(client).await?;
     let owner = only_owner(client).await?;
     loop {
         let Part { indexes, mut requests } = next;
-        for ImportCampaignsRequest { spec, given, .. } in &mut requests {
-            if let (Some(spec), Some(given)) = (spec, given) {
-                older::omit_defaults(level, spec, &mut given.paths);
-                if spec.owner.is_empty() {
-                    spec.owner.clone_from(&owner);
-                }
+        for spec in requests.iter_mut().filter(|request| request.given.is_some()).flat_map(|request| &mut request.spec)
+        {
+            if spec.owner.is_empty() {
+                spec.owner.clone_from(&owner);
             }
         }
         let exported = kept::exported(&indexes, &requests);
@@ -258,15 +254,7 @@ pub async fn only_owner(client: &Client) -> Result<String, CallError> {
 
 /// What an import of these campaigns would do.
 pub async fn check(client: &Client, campaigns: Vec<ImportCampaignsRequest>) -> anyhow::Result<ImportCampaignsResponse> {
-    match client.check_import(v1::CheckImportRequest { campaigns }).await {
-        Ok(answer) => Ok(answer.result.unwrap_or_default()),
-        Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => {
-            let why = "this cluster runs an older version of Andante, which does not support --dry-run. Upgrade the \
-                       cluster, or run the command without --dry-run";
-            Err(Failure::new(REFUSED, why).into())
-        }
-        Err(error) => Err(error.into()),
-    }
+    Ok(client.check_import(v1::CheckImportRequest { campaigns }).await?.result.unwrap_or_default())
 }
 
 /// Adds an answer about some campaigns to the whole. `index`: from a position in what was sent to one in the file.

@@ -23,14 +23,11 @@ pub struct Filter {
     #[arg(long, value_name = "ID", value_parser = typed::filter)]
     pub track: Option<String>,
     /// Include only campaigns with this tag, written as `key` or `key=value`.
-    #[arg(long = "tag", alias = "label", value_name = "TAG", value_parser = typed::label_filter)]
+    #[arg(long = "tag", value_name = "TAG", value_parser = typed::label_filter)]
     pub label: Option<String>,
     /// Include only campaigns in this state.
     #[arg(long, value_enum, ignore_case = true)]
     pub state: Option<State>,
-    /// Include only campaigns for which `campaign list` shows exactly this state. Released scripts use this option.
-    #[arg(long, value_enum, ignore_case = true, hide = true)]
-    pub phase: Option<CampaignPhase>,
     /// Whether the campaigns that carry opt-ins are included. Only `campaign list` offers that.
     #[arg(skip)]
     pub with_opt_ins: bool,
@@ -74,8 +71,8 @@ impl State {
 }
 
 impl Filter {
-    fn phases(&self) -> impl Iterator<Item = CampaignPhase> {
-        self.phase.into_iter().chain(self.state.and_then(|state| state.parts().1))
+    fn phase(&self) -> Option<CampaignPhase> {
+        self.state.and_then(|state| state.parts().1)
     }
 
     /// The request for the first page.
@@ -86,7 +83,7 @@ impl Filter {
             track_id: self.track.clone().unwrap_or_default(),
             label: self.label.clone().unwrap_or_default(),
             state: self.state.map_or(CampaignState::Unspecified, |state| state.parts().0).into(),
-            phase: self.phases().next().unwrap_or_default().into(),
+            phase: self.phase().unwrap_or_default().into(),
             with_opt_ins: self.with_opt_ins,
             ..Default::default()
         }
@@ -101,7 +98,7 @@ impl Filter {
         };
         self.track.iter().all(|track| spec.track_ids.contains(track))
             && self.search.iter().all(is_found)
-            && self.phases().all(|phase| phase == campaign.phase())
+            && self.phase().is_none_or(|phase| phase == campaign.phase())
     }
 }
 
@@ -136,7 +133,7 @@ impl<'a> Pages<'a> {
     /// ones ignore some filters. `None`: there are no more.
     pub async fn next(&mut self, count: usize) -> anyhow::Result<Option<Vec<Campaign>>> {
         let Some(page_token) = self.page_token.take() else { return Ok(None) };
-        let may_be_short = self.filter.phases().next().is_some() || self.filter.search.is_some();
+        let may_be_short = self.filter.phase().is_some() || self.filter.search.is_some();
         let count = if may_be_short { PAGE_SIZE } else { u32::try_from(count).unwrap_or(PAGE_SIZE) };
         let page_size = count.clamp(1, PAGE_SIZE);
         let order = self.order.into();

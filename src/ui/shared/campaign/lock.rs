@@ -1,7 +1,6 @@
 //! Pauses that an owner under terms cannot undo.
 
 use andante_api::v1::{Campaign, GetOwnerRequest};
-use andante_base::feature::OWNER_TERMS;
 use andante_client::{CallError, Client};
 
 /// Why the caller can neither resume nor delete a campaign.
@@ -9,8 +8,7 @@ pub const LOCKED: &str = "the operator has paused this campaign, so only the ope
 
 /// Whether a pause by the caller is locked.
 pub async fn locks_pauses(client: &Client) -> Result<bool, CallError> {
-    let info = client.server_info().await?;
-    Ok(info.owners.is_empty() && info.feature_level >= OWNER_TERMS)
+    Ok(client.server_info().await?.owners.is_empty())
 }
 
 /// Whether a locked pause keeps the caller from resuming or deleting this campaign.

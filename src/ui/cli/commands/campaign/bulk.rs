@@ -36,7 +36,7 @@ pub(super) struct Targets {
     for_owner: Option<String>,
     /// Select all campaigns with this tag, written as `key` or `key=value`. Campaigns whose state does not allow the
     /// change are left out.
-    #[arg(long = "for-tag", alias = "for-label", value_name = "TAG", value_parser = typed::label_filter)]
+    #[arg(long = "for-tag", value_name = "TAG", value_parser = typed::label_filter)]
     for_label: Option<String>,
     /// Select the campaigns named in this file. It can have one name per line, or be the output of `campaign export` or
     /// `campaign list --json`.

@@ -3,14 +3,9 @@
 use std::collections::HashSet;
 
 use andante_api::v1::{Campaign, CampaignOrder};
-use andante_base::feature;
 use andante_ui_shared::{
-    campaign::{
-        list::{Filter, PAGE_SIZE, Pages, counts_plays, explanation, pace, progress, share_of_plan},
-        older,
-    },
+    campaign::list::{Filter, Pages, counts_plays, explanation, pace, progress},
     connect::Common,
-    failure::{Failure, REFUSED},
     look::{self, in_line},
     output::Output,
     time,
@@ -79,40 +74,22 @@ impl From<Order> for CampaignOrder {
 pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let client = args.common.client()?;
     let Args { with_opt_ins, needs_attention, descending, .. } = args;
-    let is_newer = descending || !matches!(args.sort, Order::Name | Order::Behind);
-    // An older program ignores these options, and so does a cluster whose upgrade is not finished.
-    let too_old = || {
-        let why = "--needs-attention, --descending and this --sort need a cluster of feature level 5";
-        Failure::new(REFUSED, format!("{why}. {}", feature::FINISH_UPGRADE))
-    };
-    if needs_attention && older::level(&client).await? < feature::ATTENTION {
-        return Err(too_old().into());
-    }
     let mut pages = Pages::new(&client, Filter { with_opt_ins, ..args.filter });
     (pages.order, pages.descending, pages.needs_attention) = (args.sort.into(), descending, needs_attention);
     let mut campaigns = Vec::new();
     let bar = look::bar(args.common.json, None, "{spinner} {pos} campaigns {elapsed}");
     // One more than the limit tells whether there are more.
     let kept = args.limit.saturating_add(1);
-    let is_sorted = args.sort == Order::Behind && !descending;
     let mut ranked = HashSet::new();
-    // A cluster below feature level 4 cannot rank, so all its campaigns are read and sorted here.
-    while (campaigns.len() < kept || is_sorted && pages.order != CampaignOrder::Behind)
-        && let Some(mut page) = pages.next(if is_sorted { PAGE_SIZE as usize } else { kept - campaigns.len() }).await?
+    while campaigns.len() < kept
+        && let Some(mut page) = pages.next(kept - campaigns.len()).await?
     {
-        if is_newer && (pages.order, pages.descending) != (CampaignOrder::from(args.sort), descending) {
-            return Err(too_old().into());
-        }
         bar.inc(page.len() as u64);
         if pages.order != CampaignOrder::Name {
             // A campaign that delivers between two pages may be on both.
             page.retain(|campaign| ranked.insert(campaign.spec.as_ref().map(|spec| spec.name.clone())));
         }
         campaigns.extend(page);
-        if is_sorted {
-            campaigns.sort_by(|one, other| share_of_plan(one).total_cmp(&share_of_plan(other)));
-            campaigns.truncate(kept);
-        }
     }
     bar.finish_and_clear();
     let more = campaigns.len() > args.limit;

@@ -12,7 +12,6 @@ use andante_ui_shared::{
     output::Output,
     wording::Wording,
 };
-use tonic::Code;
 
 use super::{
     bulk::{self, Done, SELECTORS, Targets},
@@ -160,10 +159,7 @@ pub(super) async fn run(
 /// Fails if the caller may not change campaigns. A dry run only reads them, so it would not notice that. Checking an
 /// empty import needs the same role as a change does.
 async fn check_right(client: &Client) -> Result<(), CallError> {
-    match client.check_import(v1::CheckImportRequest::default()).await {
-        Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => Ok(()),
-        checked => checked.map(drop),
-    }
+    client.check_import(v1::CheckImportRequest::default()).await.map(drop)
 }
 
 impl Verb {

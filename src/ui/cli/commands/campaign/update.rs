@@ -2,7 +2,7 @@
 
 mod lists;
 
-use std::process::ExitCode;
+use std::{collections::BTreeMap, process::ExitCode};
 
 use andante_api::{
     reason,
@@ -10,7 +10,7 @@ use andante_api::{
 };
 use andante_client::{CallError, Client};
 use andante_ui_shared::{
-    campaign::{bulk::each, changes, import, older, postponed},
+    campaign::{bulk::each, changes, import, postponed},
     connect::{Common, new_request_id},
     failure::{Failure, REFUSED},
     output::Output,
@@ -27,6 +27,8 @@ use super::{
 };
 use crate::commands::spec_args::{Settings, SpecArgs};
 
+/// A check lists no more failures than this.
+const CHECKED_AT_ONCE: usize = 100;
 /// Tries of a change of lists while others change the same campaign.
 const TRIES: u32 = 5;
 
@@ -135,10 +137,6 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
             _ => names.into_iter().map(|name| name_of_one(Some(name), in_file)).collect::<Result<Vec<_>, _>>()?,
         }
     };
-    let Settings { spec, fields, file_names, .. } = &mut change.settings;
-    if !file_names.is_empty() {
-        older::omit_defaults(older::level(&client).await?, spec, fields);
-    }
     if !yes && !targets.dry_run {
         postponed::confirm(postponed::warning(&change.postponed(&client, &names, output).await?), output).await?;
     }
@@ -159,10 +157,15 @@ pub(super) async fn run(args: Args, wording: Wording, output: Output) -> anyhow:
         return Ok(ExitCode::SUCCESS);
     }
     let dry_run = targets.dry_run;
+    let beyond_credit = if dry_run { change.refused_together(&client, &names, output).await? } else { BTreeMap::new() };
     let act = move |name: String| {
         let client = client.clone();
         let change = change.clone();
+        let refusal = beyond_credit.get(&name).cloned();
         async move {
+            if let Some(why) = refusal {
+                return Err(Failure::new(REFUSED, why).into());
+            }
             let changes = if dry_run {
                 change.check(&client, &name).await?
             } else {
@@ -300,20 +303,47 @@ impl Change {
 
     /// What it would change.
     async fn check(&self, client: &Client, name: &str) -> anyhow::Result<Vec<FieldChange>> {
-        // An import would create a campaign that is not there.
-        client.get_campaign(name).await?;
-        let (request, _) = self.request(client, name).await?;
-        let campaign = v1::ImportCampaignsRequest {
-            spec: request.spec,
-            given: request.update_mask,
-            update: true,
-            base: request.base,
-        };
-        let mut result = import::check(client, vec![campaign]).await?;
+        let mut result = import::check(client, vec![self.as_import(client, name).await?]).await?;
         match result.failures.pop() {
             Some(failure) => Err(Failure::new(REFUSED, self.wording.import_failure(&failure)).into()),
             None => Ok(result.changes.pop().map_or_else(Vec::new, |change| change.changes)),
         }
+    }
+
+    /// Checks the campaigns in common calls, in which their new budgets add up against their owners' credit. Returns the
+    /// reason for each campaign that is refused.
+    async fn refused_together(
+        &self,
+        client: &Client,
+        names: &[String],
+        output: Output,
+    ) -> anyhow::Result<BTreeMap<String, String>> {
+        let as_import = |name: String| {
+            let client = client.clone();
+            let change = self.clone();
+            async move { change.as_import(&client, &name).await }
+        };
+        let campaigns: Vec<_> = each(names, output, as_import).await?.into_iter().flatten().collect();
+        let mut refused = BTreeMap::new();
+        for part in campaigns.chunks(CHECKED_AT_ONCE) {
+            for failure in import::check(client, part.to_vec()).await?.failures {
+                refused.insert(failure.name.clone(), self.wording.import_failure(&failure));
+            }
+        }
+        Ok(refused)
+    }
+
+    /// The same change as the record of an import, which a node can check without making it.
+    async fn as_import(&self, client: &Client, name: &str) -> anyhow::Result<v1::ImportCampaignsRequest> {
+        // An import would create a campaign that is not there.
+        client.get_campaign(name).await?;
+        let (request, _) = self.request(client, name).await?;
+        Ok(v1::ImportCampaignsRequest {
+            spec: request.spec,
+            given: request.update_mask,
+            update: true,
+            base: request.base,
+        })
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Args {
     #[arg(value_parser = typed::text)]
     name: String,
     /// The time between two lines, from 100ms to 1m. A number without a unit means milliseconds.
-    #[arg(long = "every", alias = "interval-ms", value_name = "TIME")]
+    #[arg(long = "every", value_name = "TIME")]
     #[arg(default_value_t = 1_000, value_parser = typed::milliseconds_within::<100, 60_000>)]
     interval_ms: u64,
     /// Stop after this many lines. Default: no limit.

@@ -37,12 +37,12 @@ const LINE_EVERY: Duration = Duration::from_secs(5);
 
 /// Reads the requests and their campaigns, and says what it has read and moved. Also returns what it had to assume.
 pub(super) fn read(path: &Path, args: &Args) -> anyhow::Result<(Recording, Vec<String>)> {
-    let output = Output::new(args.common.json);
+    let output = Output::new(args.json);
     output.note(format_args!("reading {}", path.display()));
     let (mut recording, mapped) = requests::read(path, &args.reading)?;
     output.note(format_args!("read {}", recording.contents()));
     let mut notes = Vec::new();
-    let length = args.slate_length.unwrap_or(if args.report.is_some() { Sweep::SLATE_LENGTH } else { 0 });
+    let length = args.slate_length;
     if let short @ 1.. = recording.requests_without_choice(length) {
         notes.push(format!(
             "Nothing can be promoted in {short} of {} requests, because all their valid candidates fit into a slate of \

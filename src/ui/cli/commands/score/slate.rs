@@ -1,14 +1,8 @@
-//! `andante score --build-slate` and `--own-slate`, which call BuildSlate.
+//! The part of `andante score` that calls BuildSlate.
 
 use andante_api::v1::{BuildSlateRequest, ScoreRequest};
-use andante_client::{CallError, Client, event};
-use andante_ui_shared::{
-    failure::{Failure, REFUSED},
-    output::Output,
-    wording::Wording,
-};
-use tonic::Code;
-use tonic_types::StatusExt as _;
+use andante_client::Client;
+use andante_ui_shared::{failure::Failure, output::Output, wording::Wording};
 
 use super::slate_view::Shown;
 
@@ -19,17 +13,16 @@ pub(super) fn request(
     pinned_track_ids: Vec<String>,
 ) -> Result<BuildSlateRequest, Failure> {
     let typed = if own_slate { "--own-slate" } else { "--build-slate" };
-    if scored.slate_length == 0 {
-        return Err(Failure::usage(format!("{typed} needs the number of tracks. Add --slate-length")));
+    if scored.slots > 0 {
+        return Err(Failure::usage(
+            "the file asks for slots, which no longer exist. Remove that field to get a finished slate",
+        ));
     }
     for (option, is_given) in [
-        ("--offers", scored.offers),
-        ("--slots", scored.slots > 0),
         ("--explain", scored.explain),
         ("--dry-run", scored.dry_run),
         ("--cutoff", scored.cutoff != 0.0),
-        ("--slate-size", scored.slate_size > 0),
-        ("--hold", scored.hold_ms > 0),
+        ("--offers", scored.offers),
     ] {
         if is_given {
             return Err(Failure::usage(format!("{typed} cannot be combined with {option}. Leave one of them out")));
@@ -45,33 +38,9 @@ pub(super) async fn build(
     output: Output,
     wording: &Wording,
 ) -> anyhow::Result<()> {
-    let slate = match client.request_slate(request).await {
-        Ok(slate) => slate,
-        Err(error) if lacks_method(&error) => return Err(too_old("0.7.0", "build a slate").into()),
-        Err(error) => return Err(Failure::from(error).worded(wording).into()),
-    };
-    if request.own_slate && !slate.kept_own_slate {
-        let unused = slate.placements().map(|placement| event::not_used(&placement.token)).collect();
-        // The access token may lack the role for reports. The money then returns when the tokens expire.
-        drop(client.report(unused).await);
-        return Err(too_old("0.8.0", "keep your own slate").into());
-    }
+    let slate = client.request_slate(request).await.map_err(|error| Failure::from(error).worded(wording))?;
     output.result(&Shown::of(&slate), Shown::describe)?;
-    if request.history.is_some() && !slate.used_history {
-        output.note("note: the cluster is below feature level 8, so it has ignored the history and counted by itself");
-    }
     Ok(())
-}
-
-/// A server that is no node refuses the call too, but gives no reason.
-fn lacks_method(error: &CallError) -> bool {
-    error
-        .status()
-        .is_some_and(|status| status.code() == Code::Unimplemented && status.get_details_error_info().is_some())
-}
-
-fn too_old(version: &str, task: &str) -> Failure {
-    Failure::new(REFUSED, format!("the node is older than Andante {version}, so it cannot {task}. Upgrade every node"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use andante_api::{
     json::token_to_text,
-    placement_id,
     v1::{CampaignDecision, Coverage, Offer, Placement, ScoreRequest, ScoreResponse},
 };
 use andante_client::Ranking;
@@ -14,27 +13,22 @@ use andante_ui_shared::{
 };
 
 pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> String {
-    let mut lines = vec![if request.offers { ranking(request, response) } else { scores(response) }];
+    let mut lines = vec![ranking(request, response)];
     if request.explain {
         lines.push(decisions(&response.decisions));
         lines.extend(omitted_decisions(response));
     }
-    lines.extend(response.placements.iter().map(placement));
-    if !response.slate.is_empty() {
-        lines.push(format!("slate: {}", in_line(&response.slate.join(", "))));
-    }
     lines.extend(response.offers.iter().map(offer));
-    if !response.offers.is_empty() {
+    if request.dry_run {
+        lines.push("this was a dry run, so nothing can be claimed".into());
+    } else if !response.offers.is_empty() {
         let expiry = time::show(response.offers_expire_ms);
         lines.push(format!("claim the offers that you use with `andante claim` before {expiry}"));
-    } else if request.offers {
+    } else {
         let hint = if request.explain { "" } else { ". Add --explain to see why" };
         lines.push(format!("no campaign made an offer{hint}"));
     }
     lines.extend(coverage(response.coverage.as_ref()));
-    if !request.offers && request.slots == 0 {
-        lines.push("this is a preview, so nothing can be billed. Add --offers to get offers that you can claim".into());
-    }
     lines.join("\n")
 }
 
@@ -51,16 +45,14 @@ pub(crate) fn placement(placement: &Placement) -> String {
     let Placement { track_id, campaign, .. } = placement;
     let track = in_line(track_id);
     let token = token_to_text(&placement.token);
-    // An older node sends no id.
-    let id = placement_id::of_token(&placement.token).map(|id| format!("\n  id {id}")).unwrap_or_default();
+    let id = &placement.placement_id;
     if placement.hold_out {
-        return format!("hold-out of {track} for campaign {campaign}, never billed\n  token {token}{id}");
+        return format!("hold-out of {track} for campaign {campaign}, never billed\n  token {token}\n  id {id}");
     }
-    // An older node sends no price.
     let price =
         if placement.price_micros == 0 { String::new() } else { format!(" at {}", money(placement.price_micros)) };
     let expiry = time::show(placement.expires_ms);
-    format!("placement of {track} for campaign {campaign}{price}, billable until {expiry}\n  token {token}{id}")
+    format!("placement of {track} for campaign {campaign}{price}, billable until {expiry}\n  token {token}\n  id {id}")
 }
 
 fn offer(offer: &Offer) -> String {
@@ -73,20 +65,14 @@ fn offer(offer: &Offer) -> String {
         return format!("{track} is in the slate anyway and stays there, because campaign {campaign} contains it");
     }
     let terms = if offer.opt_in { "as an opt-in".to_owned() } else { format!("at {price}") };
-    format!("offer for {track} from campaign {campaign} of {owner} {terms}\n  quote {quote}")
+    let quote = if quote.is_empty() { quote } else { format!("\n  quote {quote}") };
+    format!("offer for {track} from campaign {campaign} of {owner} {terms}{quote}")
 }
 
-fn scores(response: &ScoreResponse) -> String {
-    let mut table = look::table(["track", "score", "campaign"]);
-    for score in &response.scores {
-        table.add_row([score.track_id.clone(), format!("{:.4}", score.score), score.campaign.clone()]);
-    }
-    table.to_string()
-}
-
-/// The candidates of a packed request, in the order that the offers give them.
+/// The candidates of a request, in the order that the offers give them.
 fn ranking(request: &ScoreRequest, response: &ScoreResponse) -> String {
-    let candidates = request.track_ids.iter().zip(request.relevances.iter().copied());
+    let listed = request.candidates.iter().map(|candidate| (&candidate.track_id, candidate.relevance));
+    let candidates = listed.chain(request.track_ids.iter().zip(request.relevances.iter().copied()));
     let mut table = look::table(["track", "relevance", "score", "boosted", "campaign"]);
     for track in Ranking::new(candidates, response.offers.clone()).tracks() {
         let Offer { score, campaign, .. } = track.offer.clone().unwrap_or_default();
@@ -98,7 +84,7 @@ fn ranking(request: &ScoreRequest, response: &ScoreResponse) -> String {
 
 fn decisions(decisions: &[CampaignDecision]) -> String {
     if decisions.is_empty() {
-        return "no campaign contains these tracks, or the node is too old for --explain".to_owned();
+        return "no campaign contains these tracks".to_owned();
     }
     let mut table = look::table(["track", "campaign", "price", "relevance needed", "decision"]);
     for decision in decisions {
@@ -120,32 +106,13 @@ mod tests {
     use andante_client::RankRequest;
 
     fn placed() -> Placement {
-        Placement { track_id: "t1".into(), campaign: "c".into(), token: vec![1, 2, 3], ..Default::default() }
-    }
-
-    #[test]
-    fn an_answer_is_described_with_its_coverage() {
-        let answer = ScoreResponse {
-            scores: vec![v1::CandidateScore { track_id: "t1".into(), score: 0.25, campaign: "c".into() }],
-            placements: vec![Placement { price_micros: 20_000, ..placed() }],
-            coverage: Some(Coverage {
-                shards_asked: 2,
-                shards_answered: 1,
-                missing: vec![v1::MissingShard { shard: 4, reason: v1::MissingReason::Deadline as i32 }],
-            }),
+        Placement {
+            track_id: "t1".into(),
+            campaign: "c".into(),
+            token: vec![1, 2, 3],
+            placement_id: "p1".into(),
             ..Default::default()
-        };
-        insta::assert_snapshot!(describe(&ScoreRequest { slots: 1, ..Default::default() }, &answer), @"
-        ┌───────────────────────────┐
-        │ track   score    campaign │
-        ╞═══════════════════════════╡
-        │ t1      0.2500   c        │
-        └───────────────────────────┘
-        placement of t1 for campaign c at 0.02, billable until 1970-01-01T00:00:00Z
-          token AQID
-        1 of 2 shards answered
-          shard 4: no answer before the deadline
-        ");
+        }
     }
 
     #[test]
@@ -173,7 +140,11 @@ mod tests {
                 relevance_needed: 1.5,
                 ..Default::default()
             }],
-            coverage: Some(Coverage { shards_asked: 2, shards_answered: 2, missing: Vec::new() }),
+            coverage: Some(Coverage {
+                shards_asked: 2,
+                shards_answered: 1,
+                missing: vec![v1::MissingShard { shard: 4, reason: v1::MissingReason::Deadline as i32 }],
+            }),
             ..Default::default()
         };
         insta::assert_snapshot!(describe(&ScoreRequest { explain: true, ..(&request).into() }, &answer), @"
@@ -191,14 +162,15 @@ mod tests {
         offer for t1 from campaign c of label at 0.02
           quote AQID
         claim the offers that you use with `andante claim` before 1970-01-01T00:00:30Z
-        2 of 2 shards answered
+        1 of 2 shards answered
+          shard 4: no answer before the deadline
         ");
     }
 
     #[test]
     fn an_empty_answer_says_what_to_try_next() {
         for (request, expected) in [
-            (ScoreRequest::default(), "nothing can be billed. Add --offers"),
+            (ScoreRequest { dry_run: true, ..Default::default() }, "nothing can be claimed"),
             (ScoreRequest { offers: true, ..Default::default() }, "no campaign made an offer. Add --explain"),
             (ScoreRequest { explain: true, ..Default::default() }, "no campaign contains these tracks"),
         ] {
@@ -208,9 +180,9 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_out_and_a_placement_of_an_older_node_show_no_price() {
+    fn a_hold_out_and_a_free_placement_show_no_price() {
         let held_out = placement(&Placement { hold_out: true, ..placed() });
-        assert_eq!(held_out, "hold-out of t1 for campaign c, never billed\n  token AQID");
+        assert_eq!(held_out, "hold-out of t1 for campaign c, never billed\n  token AQID\n  id p1");
         assert!(placement(&placed()).starts_with("placement of t1 for campaign c, billable until "));
     }
 }

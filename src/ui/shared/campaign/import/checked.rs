@@ -13,11 +13,10 @@ use andante_api::{
         ImportFailure,
     },
 };
-use andante_client::{CallError, Client};
+use andante_client::Client;
 use andante_rules::review;
 use indicatif::ProgressBar;
 use prost::Message as _;
-use tonic::Code;
 
 use super::{
     Imported, Options, Skipped, TOLD_MAX, WARNINGS_MAX, fail,
@@ -189,11 +188,8 @@ impl Checked {
             if campaigns.is_empty() {
                 break;
             }
-            let changes = match client.check_import(CheckImportRequest { campaigns }).await {
-                // A node without this call still imports.
-                Err(CallError::Refused(status)) if status.code() == Code::Unimplemented => break,
-                answer => answer?.result.unwrap_or_default().changes,
-            };
+            let changes =
+                client.check_import(CheckImportRequest { campaigns }).await?.result.unwrap_or_default().changes;
             let moved = changes.into_iter().filter(|one| postponed::is_postponed(&one.changes, now_ms));
             names.extend(moved.map(|one| one.name));
         }

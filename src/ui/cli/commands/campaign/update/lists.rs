@@ -31,10 +31,10 @@ pub(super) struct ListArgs {
     #[arg(long = "remove-surface", value_name = "SURFACE,...", conflicts_with = "surfaces")]
     remove_surfaces: Vec<String>,
     /// Add these tags, or change their values.
-    #[arg(long = "add-tag", alias = "add-label", value_name = "KEY=VALUE,...", conflicts_with = "labels")]
+    #[arg(long = "add-tag", value_name = "KEY=VALUE,...", conflicts_with = "labels")]
     add_labels: Vec<String>,
     /// Remove the tags with these keys.
-    #[arg(long = "remove-tag", alias = "remove-label", value_name = "KEY,...", conflicts_with = "labels")]
+    #[arg(long = "remove-tag", value_name = "KEY,...", conflicts_with = "labels")]
     remove_labels: Vec<String>,
     /// Empty one or more of the lists `markets`, `surfaces` and `labels`. A campaign with no list of markets or
     /// surfaces promotes in all of them.
