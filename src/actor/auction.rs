@@ -38,19 +38,18 @@ pub struct AuctionRequest<'a> {
     pub is_barred: &'a dyn Fn(u32, &Cell) -> bool,
     /// The most winners that the slate may have.
     pub room: usize,
-    /// Whether the request is a dry run, which must not change what the cells have counted.
-    pub is_dry_run: bool,
     /// Whether the result lists its losers.
     pub explains: bool,
 }
 
 /// The bids for a slate so far.
+#[derive(Default)]
 pub struct Auction {
     /// What all bids have in common.
     pub context: BidContext,
     protects_rivals: bool,
     /// Whether a candidate that is out of a campaign's reach gets no bid. Its cell then counts only a sample of them,
-    /// and its decision may not be the first reason that applies. It must be off for a preview and for an explained
+    /// and its decision may not be the first reason that applies. It must be off for a dry run and for an explained
     /// request.
     pub passes_out_of_reach: bool,
     /// The bids of this node's cells, each with its candidate and its entry among that candidate's campaigns.
@@ -90,12 +89,7 @@ pub struct Refused {
 impl Auction {
     /// Begins an auction. `protects_rivals` keeps paid campaigns from displacing each other's tracks.
     pub fn new(organic: &Organic, ceiling: Ceiling, protects_rivals: bool) -> Self {
-        let context = BidContext {
-            has_slate: true,
-            cutoff: organic.cutoff(),
-            ceiling,
-            has_choice: organic.has_many_candidates(),
-        };
+        let context = BidContext { cutoff: organic.cutoff(), ceiling, has_choice: organic.has_many_candidates() };
         Self {
             context,
             protects_rivals,
@@ -127,14 +121,13 @@ impl Auction {
         cell: &Cell,
         (candidate, entry): (u32, u32),
         (track, relevance): (u64, f64),
-        is_dry_run: bool,
     ) -> Result<(), DecisionReason> {
         let need = need(relevance, self.context.cutoff);
         if self.passes_out_of_reach && cell.is_out_of_reach(need) {
             cell.pass_out_of_reach(query, (track, relevance), need);
             return Err(DecisionReason::BoostCap);
         }
-        let bid = cell.bid_for_slate(query, self.context, (track, relevance), is_dry_run)?;
+        let bid = cell.bid_for_slate(query, self.context, (track, relevance))?;
         self.cell_bids.push((candidate, entry, bid));
         if let Some(competing) = bid.to_bid(query, (candidate, entry), cell.key) {
             self.enter(competing, bid.is_opt_in(), bid.cap_room);

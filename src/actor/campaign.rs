@@ -147,7 +147,7 @@ impl ActorState {
             let now_ms = clock.now_ms();
             let book = shard.book();
             let campaign = book.campaign(cell.key).ok_or("the campaign was removed")?;
-            let time = super::executor::step_time(&shard.local, &book, campaign, now_ms);
+            let time = super::executor::step_time(&book, campaign, now_ms);
             Controller::new(time, campaign, shard.next_pacer(campaign), holder, settings.allowance_life_max_ms)
         };
         let guard = SealGuard { cell: cell.clone(), epoch: holder.cell_epoch, end_state: Some(HolderState::Failed) };

@@ -9,15 +9,14 @@ use andante_campaign::{
 };
 use andante_machine::mutant;
 
-use crate::cell::{Block, Cell, HolderState, LocalShard};
+use crate::cell::{Block, Cell, HolderState};
 
 /// The time of a step of this campaign.
-pub(super) fn step_time(shard: &LocalShard, book: &Book, campaign: &CampaignState, now_ms: u64) -> StepTime {
+pub(super) fn step_time(book: &Book, campaign: &CampaignState, now_ms: u64) -> StepTime {
     StepTime {
         now_ms,
         shard_time_ms: book.shard_time_ms(),
         today: andante_base::calendar::today(book, campaign, now_ms),
-        open_max: shard.open_allowances_max(),
     }
 }
 
@@ -54,7 +53,7 @@ impl Executor {
     /// Makes one step. `campaign` comes from the leader's `book`.
     pub fn step(&mut self, at: Moment, campaign: &CampaignState, book: &Book) -> Decision {
         self.install_granted(campaign);
-        let time = step_time(&self.cell.shard, book, campaign, at.now_ms);
+        let time = step_time(book, campaign, at.now_ms);
         let silence = self.controller.watch_silence(time, book, campaign);
         let plays = self.controller.compare_plays(at.now_ms, campaign, &self.cell.shard.usual_skips());
         let observation = Observation { silence, plays, ..self.observe(at) };

@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use andante_base::{
     clock::NodeClock,
-    feature,
     metrics::Metrics,
     settings::{Settings, SettingsInForce},
 };
@@ -202,7 +201,6 @@ impl ShardState {
     async fn tick(&mut self, myself: &ActorRef<ShardMessage>) {
         let now_ms = self.args.clock.now_ms();
         self.args.metrics.ticks.inc();
-        self.learn_level();
         if self.args.shard.local.supervisor_ticked(self.args.clock.monotonic_ms()) {
             self.args.metrics.cells_suspended.inc();
         }
@@ -215,10 +213,6 @@ impl ShardState {
         self.args.shard.update_stale_weights();
         self.proposer.maybe_close(myself, now_ms);
         self.maybe_propose(myself);
-    }
-
-    fn learn_level(&self) {
-        self.args.shard.local.set_level(feature::level(&self.args.host.directory().borrow()));
     }
 
     fn actor_request(&mut self, myself: &ActorRef<ShardMessage>, key: u64, request: ActorRequest) {
@@ -309,8 +303,7 @@ impl ShardState {
                 tracing::info!(shard = %self.args.shard.id, term = self.term, ?leadership, "stepped down as leader; stopping the actors of the shard");
                 self.args.shard.set_role(role, now_ms);
                 self.proposer.follow();
-                let stay = !self.draining && feature::level(&self.args.host.directory().borrow()) >= feature::HOLDERS;
-                let shrinks = self.children.depose(stay);
+                let shrinks = self.children.depose(!self.draining);
                 self.proposer.add_shrinks(shrinks);
             }
             _ => {}
@@ -320,7 +313,6 @@ impl ShardState {
 
     fn lead(&mut self, myself: &ActorRef<ShardMessage>) {
         let shard = self.args.shard.clone();
-        self.learn_level();
         let waiting = self.proposer.lead();
         self.children.entry_done(&waiting);
         // Setting the time in an earlier term has already sealed all cells.

@@ -15,7 +15,7 @@ use std::{
 
 use andante_campaign::{
     book::{Book, CampaignState},
-    controller::{grants::GrantLimits, take_over},
+    controller::take_over,
     proto::{self, Holder},
 };
 
@@ -205,13 +205,12 @@ pub(super) fn grants(
     let book = shard.book();
     // Shard time may be ahead of this node's clock: the book counts from the later one.
     let now_ms = now_ms.max(book.shard_time_ms());
-    let limits = GrantLimits { life_max_ms, open_max: shard.local.open_allowances_max() };
     let mut grants = Vec::new();
     // The loop takes no other lock, and does not take the book's lock again.
     for campaign in active(&book, now_ms).into_iter().filter(|campaign| !skip(campaign)).take(GRANTS_MAX) {
         let holder = Holder { cell_epoch: shard.next_epoch(), ..node };
         let today = andante_base::calendar::today(&book, campaign, now_ms);
-        let (weights, grant) = take_over(now_ms, campaign, today, shard.next_pacer(campaign), holder, limits);
+        let (weights, grant) = take_over(now_ms, campaign, today, shard.next_pacer(campaign), holder, life_max_ms);
         if let Some(cell) = shard.cell(campaign.key) {
             cell.publish_weights(weights);
         }

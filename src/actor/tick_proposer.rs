@@ -242,15 +242,15 @@ impl TickProposer {
             now_ms: self.clock.now_ms(),
             shrinks: shrinks.clone(),
             grants: grants.into_values().flatten().collect(),
-            checkpoints: feature::checkpoints(level, checkpoints),
-            freezes_terms: level >= feature::FROZEN_TERMS,
-            keeps_terms: level >= feature::KEPT_TERMS,
-            follows_late_reports: level >= feature::LATE_REPORTS,
-            allows_many_holders: level >= feature::MANY_HOLDERS,
-            ends_late_reserves: level >= feature::NO_LATE_RESERVE,
+            checkpoints: checkpoints.collect(),
+            freezes_terms: true,
+            keeps_terms: true,
+            follows_late_reports: true,
+            allows_many_holders: true,
+            ends_late_reserves: true,
             caps_claims: level >= feature::CAPPED_CLAIMS,
-            ahead_ms: if level >= feature::GRANTS_AHEAD { GRANT_AHEAD_MS } else { 0 },
-            life_max_ms: if level >= feature::LIMITED_LIVES { self.settings.allowance_life_max_ms } else { 0 },
+            ahead_ms: GRANT_AHEAD_MS,
+            life_max_ms: self.settings.allowance_life_max_ms,
         };
         let host = self.host.clone();
         let shard = self.shard.id;

@@ -91,7 +91,7 @@ pub fn entries_of(directory: &Directory, settings: ClusterSettings) -> Vec<Vec<u
         .chunks(RECORDS_PER_ENTRY)
         .map(|part| BackupRecords { owners: part.to_vec(), ..BackupRecords::default() });
     let keys = Some(listener_keys::all(directory).concat())
-        .filter(|keys| !keys.is_empty() && feature::level(directory) >= feature::PRIVACY)
+        .filter(|keys| !keys.is_empty() && feature::level(directory) > MANIFEST_LEVEL)
         .map(|listener_keys| BackupRecords { listener_keys, ..BackupRecords::default() });
     settings.into_iter().chain(keys).chain(blocks).chain(owners).map(|records| pack(&records)).collect()
 }

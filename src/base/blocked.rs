@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{task::AbortHandle, time::Instant};
 
-use crate::{directory_setting, feature, owners};
+use crate::{directory_setting, owners};
 
 /// The number of settings over which the tracks are spread. Together they hold about 30,000 tracks with short reasons,
 /// and their list fits into one gRPC message.
@@ -247,10 +247,7 @@ impl Blocked {
     /// The number of the setting that has a block, or that would get it.
     fn part_of(&self, owner: &str, track_id: &str) -> u64 {
         let directory = self.host.directory().borrow().clone();
-        let is_early = || {
-            feature::level(&directory) < feature::ACCOUNTS
-                || part(&directory, SUSPENSIONS_PART).iter().any(|block| block.owner == owner)
-        };
+        let is_early = || part(&directory, SUSPENSIONS_PART).iter().any(|block| block.owner == owner);
         match (owner, track_id) {
             ("", _) => track_key(track_id) % PARTS,
             (_, SUSPENSION) if is_early() => SUSPENSIONS_PART,
@@ -338,7 +335,7 @@ impl Known {
 /// fullest setting.
 pub fn fill(directory: &Directory) -> [f64; 3] {
     let bytes = |number| directory.settings.get(&setting(number)).map_or(0, |setting| setting.value.len());
-    let first_open = SUSPENSIONS_PART + u64::from(feature::level(directory) >= feature::ACCOUNTS);
+    let first_open = SUSPENSIONS_PART + 1;
     let fullest = [0..PARTS, PARTS..SUSPENSIONS_PART, first_open..LAST_PART + 1].map(|parts| parts.map(bytes).max());
     fullest.map(|bytes| bytes.unwrap_or(0) as f64 / MAX_SETTING_BYTES as f64)
 }

@@ -67,8 +67,6 @@ pub enum Witness {
     Verified(u64),
     /// It has no verified time yet.
     New,
-    /// Its program does not tell the verified time.
-    OlderProgram,
     /// It did not answer.
     Silent,
 }
@@ -194,8 +192,7 @@ impl NodeClock {
                 self.verify(verified_ms.min(self.agreed_ms()));
             }
         }
-        let nobody_will_tell = others.contains(&Witness::OlderProgram) || !others.contains(&Witness::Silent);
-        if nobody_will_tell && self.verified_ms().is_none() {
+        if !others.contains(&Witness::Silent) && self.verified_ms().is_none() {
             self.verify(self.assumed_ms.load(Ordering::Relaxed));
         }
     }
@@ -451,15 +448,14 @@ mod tests {
 
     #[test]
     fn a_new_node_takes_its_verified_time_from_the_others_if_any_of_them_has_one() {
-        use Witness::{New, OlderProgram, Silent, Verified};
+        use Witness::{New, Silent, Verified};
         let own_ms = 100 * GAP_MAX_MS;
         for (others, expected) in [
-            (&[Verified(5), Verified(9), New, OlderProgram][..], Some(9)),
+            (&[Verified(5), Verified(9), New][..], Some(9)),
             (&[Verified(own_ms - GAP_MAX_MS), Silent], Some(own_ms)),
             (&[Verified(2 * own_ms)], Some(own_ms)),
             (&[New, Silent], None),
             (&[New, New], Some(7)),
-            (&[OlderProgram, Silent], Some(7)),
             (&[], Some(7)),
         ] {
             let (_, clock) = clock_at(own_ms);
@@ -474,7 +470,7 @@ mod tests {
     fn a_long_gap_counts_if_another_node_has_measured_it() {
         let (_, clock) = clock_at(100 * GAP_MAX_MS);
         clock.verify(9);
-        clock.learn_verified(&[Witness::OlderProgram]);
+        clock.learn_verified(&[Witness::New]);
         clock.learn_verified(&[Witness::Verified(5)]);
         assert_eq!(clock.verified_ms(), Some(9));
         clock.learn_verified(&[Witness::Verified(clock.now_ms())]);

@@ -71,6 +71,7 @@ kinds! {
     AuthorityReplacement = "authority_replacement",
     TwoNodes = "two_nodes",
     UpgradeHeld = "upgrade_held",
+    UpgradeWaits = "upgrade_waits",
     NodeCordoned = "node_cordoned",
     ConnectionsFull = "connections_full",
     OlderDefaults = "older_defaults",

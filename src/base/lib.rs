@@ -19,6 +19,7 @@ pub mod backup_records;
 pub mod blocked;
 pub mod calendar;
 pub mod clock;
+pub mod commands;
 pub mod config;
 pub mod directory_setting;
 mod documented;

@@ -1,7 +1,7 @@
 //! The records of owners in the directory. `andante-rules` has the rules for their terms and credit.
 //!
 //! The setting `owners/N` has those of the owners whose hash modulo 48 is N.
-//! From feature level 6 on, only the record with the default terms changes, and an owner's account replaces its record.
+//! Only the record with the default terms changes, and an owner's account replaces its record.
 //! The old records stay, so that no backup and no reader can miss an owner while it moves.
 
 use std::{borrow::Cow, collections::BTreeMap};
@@ -11,13 +11,12 @@ use andante_cluster::{
     directory::{Directory, MAX_SETTING_BYTES},
     host::{Host, SettingError},
 };
-use futures::future::try_join_all;
 use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    directory_setting, feature,
+    directory_setting,
     records::{OwnerRecord, OwnerRecords},
 };
 
@@ -34,16 +33,11 @@ const IDLE_MS: u64 = 86_400_000;
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// The owner's part of the directory has no room, so nothing changed.
-    #[error(
-        "the cluster has no room for another owner. Before feature level 6, it holds about 5,000 with a credit limit"
-    )]
+    #[error("the directory has no room for the record of this owner")]
     Full,
     /// The stored records cannot be decoded, so nothing changed.
     #[error("the record of an owner cannot be decoded")]
     Damaged,
-    /// The cluster has just reached the feature level at which owners have accounts, so nothing changed.
-    #[error("the cluster has just been upgraded. Try again")]
-    Moved,
     /// The directory did not confirm the write.
     #[error(transparent)]
     Setting(#[from] SettingError),
@@ -72,30 +66,21 @@ pub fn records(directory: &Directory) -> impl Iterator<Item = OwnerRecord> {
     (0..PARTS).flat_map(|number| part(directory, number))
 }
 
-/// The share of the room that the needed records take, in the setting that is the fullest.
-pub fn fill(directory: &Directory) -> f64 {
-    let bytes = (0..PARTS).map(|number| OwnerRecords { records: needed(part(directory, number)) }.encoded_len());
-    bytes.max().unwrap_or(0) as f64 / MAX_SETTING_BYTES as f64
-}
-
 /// All records as a backup keeps them.
 pub fn backup_of(directory: &Directory) -> Vec<Vec<u8>> {
     records(directory).map(|record| record.encode_to_vec()).collect()
 }
 
-/// Changes one record. `change` runs again if another change came first, and nothing is written if it fails.
-pub async fn change<T, E: From<SettingError> + From<RecordError>>(
+/// Changes the record with the default terms. `change` runs again if another change came first, and nothing is written if it
+/// fails.
+pub async fn change_defaults<T, E: From<SettingError> + From<RecordError>>(
     host: &Host,
-    owner: &str,
     deadline: Instant,
     change: impl Fn(&mut OwnerRecord) -> Result<T, E>,
 ) -> Result<T, E> {
-    let number = part_of(&normal(owner));
+    let number = part_of(DEFAULTS);
     let changed = |directory: &Directory| -> Result<_, E> {
-        if owner != DEFAULTS && feature::level(directory) >= feature::ACCOUNTS {
-            return Err(RecordError::Moved.into());
-        }
-        let mut record = record(directory, owner);
+        let mut record = record(directory, DEFAULTS);
         let result = change(&mut record)?;
         Ok((part_with(directory, number, &[record])?, result))
     };
@@ -108,21 +93,12 @@ pub fn has_accounts(directory: &Directory) -> bool {
 }
 
 /// Tells all nodes that the shards may have accounts. It must precede the first change of one.
-///
-/// It first writes every setting again. A node that has not learned of the new feature level then fails to change one.
 pub async fn announce_accounts(host: &Host, deadline: Instant) -> Result<(), SettingError> {
     if has_accounts(&host.directory().borrow()) {
         return Ok(());
     }
-    let rewrite = async |name: String| {
-        let same = |directory: &Directory| {
-            let value = directory.settings.get(&name).map(|setting| setting.value.to_vec());
-            Ok::<_, SettingError>((value.unwrap_or_default(), ()))
-        };
-        directory_setting::change(host, &name, deadline, same).await
-    };
-    try_join_all((0..PARTS).map(setting).map(rewrite).collect::<Vec<_>>()).await?;
-    rewrite(ACCOUNTS_SETTING.to_owned()).await.map(drop)
+    let empty = |_: &Directory| Ok::<_, SettingError>((Vec::new(), ()));
+    directory_setting::change(host, ACCOUNTS_SETTING, deadline, empty).await.map(drop)
 }
 
 /// A number that grows with every change of a record.
@@ -136,7 +112,7 @@ pub async fn clear_defaults(host: &Host, deadline: Instant) -> Result<(), Record
         *record = OwnerRecord::default();
         Ok(())
     };
-    change(host, DEFAULTS, deadline, clear).await
+    change_defaults(host, deadline, clear).await
 }
 
 /// Writes the records of a backup. They are not from the same moment as its campaigns, so their counts expire.

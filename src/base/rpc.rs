@@ -139,6 +139,13 @@ macro_rules! rpcs {
 }
 
 impl Method {
+    /// Whether the call works while the cluster is below [`PREVIOUS_RELEASE`](crate::feature::PREVIOUS_RELEASE). An operator
+    /// needs these calls to see what the upgrade waits for, and to replace a node that will not return.
+    pub fn works_during_any_upgrade(self) -> bool {
+        self.path().starts_with("/andante.v1.ClusterService/")
+            || matches!(self, Self::GetServerInfo | Self::CreateJoinToken | Self::GetAuthority)
+    }
+
     /// Whether a token that is bound to owners may make the call. Its handler must then hide the campaigns of all other
     /// owners. A new RPC is closed to such tokens until it is listed here.
     pub fn admits_bound(self) -> bool {
@@ -220,7 +227,6 @@ rpcs! {
         AddOwner: Some(Role::Seller), WRITES, Queries;
         ListOwners: Some(Role::Seller), READS, Queries;
         SetTerms: Some(Role::Seller), WRITES, Calls;
-        SetCreditLimit: Some(Role::Seller), WRITES, Calls;
         RecordPayment: Some(Role::Seller), WRITES, Calls;
         SetSuspension: Some(Role::Seller), WRITES, Calls;
         ListJournal: Some(Role::Reader), READS, Queries;

@@ -66,8 +66,6 @@ reasons! {
     ListenerLimit: "the frequency cap cannot count any more listeners",
     /// Another campaign promotes the same track at the same price or a higher one.
     SharedTrack: "other campaigns promote the same tracks at an equal or higher price",
-    /// Another campaign's score was higher, or the reply had no slot left.
-    NoSlot: "other campaigns win the slots with higher scores",
     /// The reply had its share of promoted tracks.
     PromotedShare: "replies already contain the maximum share of promoted tracks",
     /// The claim came after the slate had its share of promoted tracks.
@@ -100,8 +98,6 @@ reasons! {
     BudgetExhausted: "the budget is exhausted",
     /// No candidate matched the campaign's tracks and targeting recently.
     NoTraffic: "no matching candidates in the last minute",
-    /// Only previews matched them.
-    OnlyPreviews: "its tracks are scored only in previews, which cannot be billed; the caller should request offers",
     /// The placements are on plan only if reports come that may never come.
     AwaitsMissingReports: "it is behind its plan, and is keeping money for plays whose reports are missing",
     /// No stage is known to block, but the campaign has had no placement lately.
@@ -117,14 +113,8 @@ impl LostReason {
     pub const COUNTED: usize = Self::NoAllowance as usize + 1;
 
     /// The reasons for which rivals or guardrails take an opportunity that pacing has accepted.
-    const CONTESTS: [Self; 6] = [
-        Self::ListenerCost,
-        Self::FrequencyCap,
-        Self::ListenerLimit,
-        Self::SharedTrack,
-        Self::NoSlot,
-        Self::PromotedShare,
-    ];
+    const CONTESTS: [Self; 5] =
+        [Self::ListenerCost, Self::FrequencyCap, Self::ListenerLimit, Self::SharedTrack, Self::PromotedShare];
 }
 
 /// Lost placements, by the reasons that cells count. Each loss is counted once.

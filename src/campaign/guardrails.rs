@@ -11,13 +11,6 @@ pub use self::{
 };
 pub use crate::book::heard::groups::{FrequencyLimit, Heard, Play};
 
-/// How many placements a reply may have: the smallest of what the caller uses and the share of its candidates that
-/// may be promoted, rounded up so that a share above 0 allows one.
-pub fn max_placements(slots: u32, candidates: usize, promoted_share: f64) -> usize {
-    let share = (candidates as f64 * promoted_share.clamp(0.0, 1.0)).ceil() as usize;
-    (slots as usize).min(share).min(candidates)
-}
-
 /// How many placements a slate of this size may have, rounded down. It is `None` if the caller gave no size.
 pub fn slate_placements(slate_size: u32, promoted_share: f64) -> Option<usize> {
     // In floating point, 100 × 0.29 is just below 29. The small addition keeps it from being rounded down to 28.
@@ -39,23 +32,5 @@ mod tests {
             assert_eq!(slate_placements(size, share), Some(placements), "{share} of {size}");
         }
         assert_eq!(slate_placements(0, 0.1), None);
-    }
-
-    #[test]
-    fn the_smallest_limit_of_a_reply_wins() {
-        let cases = [
-            // slots, candidates, share, placements
-            (0, 50, 1.0, 0),
-            (3, 50, 1.0, 3),
-            (3, 2, 1.0, 2),
-            (30, 50, 0.1, 5),
-            (30, 51, 0.1, 6),
-            (1, 1, 0.01, 1),
-            (5, 0, 1.0, 0),
-            (5, 10, 0.0, 0),
-        ];
-        for (slots, candidates, share, placements) in cases {
-            assert_eq!(max_placements(slots, candidates, share), placements, "{slots} {candidates} {share}");
-        }
     }
 }

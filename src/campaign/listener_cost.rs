@@ -66,7 +66,7 @@ impl Limits {
 }
 
 /// The highest boost of any campaign. It is proportional to the campaign's price.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Default)]
 pub struct Ceiling {
     /// The highest boost at the usual price.
     pub boost: f64,

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use super::{
     book::{self, Book, CampaignState},
-    explain::{Diagnosis, Funnel, Hindrances, Money, NO_TRAFFIC_MS, projection::Unreported},
+    explain::{Diagnosis, Funnel, Hindrances, Money, projection::Unreported},
     opt_in::Uptake,
     protection::Protection,
     proto::{Campaign, Control, Counters, Spec},
@@ -42,7 +42,6 @@ mod input;
 mod late;
 mod life;
 mod plan;
-mod previews;
 mod ratios;
 mod silence;
 mod stall;
@@ -58,7 +57,6 @@ pub use stall::{Orphans, Stall};
 use billable::{BillableShare, PeakShare};
 use claims::ClaimedShare;
 pub use input::{DaySpend, Holds, StepInput};
-use previews::Previews;
 use ratios::Ratios;
 use silence::SilenceWatch;
 use surge::Surge;
@@ -94,12 +92,6 @@ pub const QUIET_OPPORTUNITIES: u64 = 64;
 /// Tracks that are held back keep at most this share of their candidates. Together they get at most as many placements
 /// as this share of the budget pays for.
 const PROBE_SHARE: f64 = 0.05;
-
-/// A campaign starves when its plan needs all of its opportunities, because the threshold cannot fall further. Its
-/// surpluses are then multiplied by this gain, which brings the scores of requests without a slate close to the boost cap.
-/// The gain begins to grow when the plan needs this share of the opportunities.
-const GAIN_MAX: f64 = 100.0;
-const GAIN_FROM_SHARE: f64 = 0.5;
 
 /// What pacing needs of a campaign's settings.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -249,8 +241,6 @@ impl Contests {
 pub struct Pacer {
     settings: Settings,
     mu: f64,
-    /// How much the campaign starves, from 0 to 1.
-    hunger: f32,
     quality: f64,
     protection: Protection,
     /// The nodes that bid for the campaign.
@@ -261,8 +251,6 @@ pub struct Pacer {
     ratios: Ratios,
     contests: Contests,
     claims: ClaimedShare,
-    /// Present while previews are the only traffic.
-    previews: Option<Box<Previews>>,
     share: BillableShare,
     peak_share: PeakShare,
     silence: SilenceWatch,
@@ -296,7 +284,6 @@ impl Pacer {
     pub fn new(settings: Settings, shape: Arc<Shape>) -> Self {
         Pacer {
             mu: START_MU,
-            hunger: 0.0,
             quality: 1.0,
             protection: Protection::default(),
             nodes: 1,
@@ -305,7 +292,6 @@ impl Pacer {
             ratios: Ratios::default(),
             contests: Contests::default(),
             claims: ClaimedShare::default(),
-            previews: None,
             share: BillableShare::new(settings.expected_billable_share),
             peak_share: PeakShare::default(),
             silence: SilenceWatch::default(),
@@ -336,7 +322,6 @@ impl Pacer {
         }
         if settings.price_micros != self.settings.price_micros {
             self.ratios.reprice(settings.price_micros.max(1) as f64 / self.settings.price_micros.max(1) as f64);
-            self.previews = None;
         }
         self.traffic.set_flight(settings.flight_ms());
         self.funnel.restart();
@@ -432,10 +417,6 @@ impl Pacer {
             if let Some(rho_micros) = self.rho_micros(input.now_ms) {
                 self.aim(rho_micros);
             }
-        } else if input.previews > 0 && (self.last_seen_ms == 0 || now_ms >= self.last_seen_ms + NO_TRAFFIC_MS) {
-            let micros_per_ms =
-                self.flight().left_micros() / self.share.mean() / self.settings.flight_left_ms(now_ms).max(1) as f64;
-            self.previews.get_or_insert_default().step(input, self.settings.price_micros, micros_per_ms);
         }
         self.funnel.observe(input, self.needed_plays_per_ms());
         self.weights()
@@ -468,7 +449,6 @@ impl Pacer {
         }
         self.means.observe(count, input.value_sum, input.price_sum_micros);
         self.contests.observe(input.wins(), input.lost.contests());
-        self.previews = None;
         self.learn_gap(input);
     }
 
@@ -487,7 +467,6 @@ impl Pacer {
     /// Sets `mu` so that takes cost `rho_micros` per opportunity.
     fn aim(&mut self, rho_micros: f64) {
         if let Some(ratio) = self.ratios.threshold(rho_micros / self.placed_share()) {
-            self.hunger = ((self.ratios.passing_share() - GAIN_FROM_SHARE) / (1.0 - GAIN_FROM_SHARE)).max(0.0) as f32;
             self.set_threshold(ratio);
         }
     }
@@ -514,14 +493,11 @@ impl Pacer {
         let value_scale = self.quality / value;
         // An offer reserves nothing, so a campaign can offer for every candidate until it knows its traffic.
         let offer_mu = if self.traffic.is_known() { self.mu } else { 0.0 };
-        let preview_threshold = self.previews.as_ref().and_then(|previews| previews.threshold);
-        let gain = GAIN_MAX.powf(self.hunger.into());
         Weights {
             mu: self.mu,
             offer_mu,
-            preview_mu: preview_threshold.map_or(offer_mu, |ratio| (ratio * value_scale * price).min(MU_BOUNDS.1)),
-            value_scale: gain * value_scale,
-            price_scale: gain / price,
+            value_scale,
+            price_scale: 1.0 / price,
             boost_cap: self.settings.boost_cap,
             relevance_floor: self.settings.relevance_floor,
             probe_chance: self.probe_chance(),
@@ -686,16 +662,6 @@ impl Pacer {
     /// The state from which the campaign's next actor continues.
     pub fn checkpoint(&self) -> Control {
         Control { mu: self.mu, estimates: estimates::encode(self), learned: None }
-    }
-
-    /// A checkpoint as programs of feature level 2 understand it.
-    pub fn spell_out(control: Control) -> Control {
-        Control { estimates: estimates::spell_out(&control.estimates), ..control }
-    }
-
-    /// A checkpoint as programs before feature level 5 write it.
-    pub fn without_hindrances(control: Control) -> Control {
-        Control { estimates: estimates::without_hindrances(control.estimates), ..control }
     }
 
     /// Continues from a checkpoint. Estimates that can't be read are learned anew.

@@ -10,22 +10,8 @@ use crate::merge::Bid;
 /// An interval of draws is halved until it can change the probability by less than this.
 const PRECISION: f64 = 1e-6;
 
-/// How a request chooses among its bids.
-#[derive(Debug, Clone, Copy)]
-pub enum Choice<'a> {
-    /// Candidates with these relevances rank by boosted value. Those bids compete for a track whose own boost is enough.
-    ByValue(&'a [f64]),
-    /// Candidates rank by their highest score. Those bids compete for a track that have this share of that score.
-    ByScore(f64),
-}
-
-impl Choice<'_> {
-    fn value(self, candidate: u32, score: f64) -> f64 {
-        match self {
-            Self::ByValue(relevances) => relevances[candidate as usize] * (1.0 + score),
-            Self::ByScore(_) => score,
-        }
-    }
+fn boosted(relevances: &[f64], candidate: u32, score: f64) -> f64 {
+    relevances[candidate as usize] * (1.0 + score)
 }
 
 /// The bids for one candidate.
@@ -42,7 +28,8 @@ struct Rivals {
 /// The bids that have competed in one round of a request.
 #[derive(Debug)]
 pub struct Field<'a> {
-    choice: Choice<'a>,
+    /// Candidates rank by their relevance with the boost.
+    relevances: &'a [f64],
     /// The value that the first, the second and each further winner must exceed.
     hurdles: Vec<f64>,
     /// The score of each bid, by candidate and campaign.
@@ -54,7 +41,7 @@ pub struct Field<'a> {
 
 impl<'a> Field<'a> {
     /// The field of these bids. There is one hurdle for each place that a winner can take, and they never fall.
-    pub fn new(choice: Choice<'a>, hurdles: Vec<f64>, mut bids: Vec<Bid>) -> Self {
+    pub fn new(relevances: &'a [f64], hurdles: Vec<f64>, mut bids: Vec<Bid>) -> Self {
         bids.sort_unstable_by(|a, b| b.price_micros.cmp(&a.price_micros).then(b.score.total_cmp(&a.score)));
         let mut rivals: BTreeMap<u32, Rivals> = BTreeMap::new();
         for &Bid { candidate, price_micros, score, .. } in &bids {
@@ -64,10 +51,10 @@ impl<'a> Field<'a> {
             highest_so_far.push(highest[0]);
         }
         let mut ranking: Vec<_> =
-            rivals.iter().map(|(at, rivals)| (choice.value(*at, rivals.highest[0]), *at)).collect();
+            rivals.iter().map(|(at, rivals)| (boosted(relevances, *at, rivals.highest[0]), *at)).collect();
         ranking.sort_by(|a, b| b.0.total_cmp(&a.0));
         let scores = bids.iter().map(|bid| ((bid.candidate, bid.campaign), bid.score)).collect();
-        Self { choice, hurdles, scores, rivals, ranking }
+        Self { relevances, hurdles, scores, rivals, ranking }
     }
 
     /// The probability that a campaign wins a candidate. `score_at` returns its score for a draw from 0 to 1, or 0 if it
@@ -83,10 +70,7 @@ impl<'a> Field<'a> {
         let none = Rivals::default();
         let Rivals { bids, highest_so_far, highest } = self.rivals.get(&candidate).unwrap_or(&none);
         let best = score.max(highest[usize::from(drawn == Some(highest[0]))]);
-        let competes = |score: f64| match self.choice {
-            Choice::ByValue(_) => self.enters(candidate, score),
-            Choice::ByScore(share) => score >= share * best,
-        };
+        let competes = |score: f64| self.enters(candidate, score);
         let dearer = bids.partition_point(|(price, _)| *price > price_micros);
         let is_outbid = highest_so_far[..dearer].last().is_some_and(|score| competes(*score));
         if score <= 0.0 || !self.enters(candidate, best) || !competes(score) || is_outbid {
@@ -99,9 +83,9 @@ impl<'a> Field<'a> {
 
     /// Whether a candidate gets a place if this is its highest score. Of two equal values, the earlier candidate's wins.
     fn enters(&self, candidate: u32, score: f64) -> bool {
-        let value = self.choice.value(candidate, score);
+        let value = boosted(self.relevances, candidate, score);
         let ahead = self.ranking.partition_point(|(other, at)| *other > value || *other == value && *at < candidate);
-        let real = self.rivals.get(&candidate).map(|rivals| self.choice.value(candidate, rivals.highest[0]));
+        let real = self.rivals.get(&candidate).map(|rivals| boosted(self.relevances, candidate, rivals.highest[0]));
         let entry = ahead - usize::from(real.is_some_and(|real| real > value));
         self.hurdles.get(entry).is_some_and(|hurdle| value > *hurdle)
     }
@@ -124,7 +108,6 @@ mod tests {
 
     use super::*;
     use crate::{
-        merge::Selection,
         score::scattered,
         slate::{Organic, SlateRule},
     };

@@ -4,7 +4,7 @@
 //!
 //! | field | bytes |
 //! |---|---|
-//! | version: [`QUOTE_VERSION`] or [`PRIVATE_QUOTE_VERSION`] | 1 |
+//! | version: [`QUOTE_VERSION`] | 1 |
 //! | key id | 1 |
 //! | cluster: [`cluster_tag`] | 4 |
 //! | campaign: hash of its name | 8 |
@@ -19,7 +19,7 @@
 //! | track id | 1 to 64 |
 //! | MAC: BLAKE3 keyed hash of all bytes before it, truncated | 12 |
 //!
-//! A private quote is signed first, and its listener is then encrypted with a keyed hash of the MAC. The other fields
+//! A quote is signed first, and its listener is then encrypted with a keyed hash of the MAC. The other fields
 //! could not serve as the nonce, because two listeners can get the same offer.
 
 use std::ops::Range;
@@ -34,9 +34,7 @@ use crate::{
 };
 
 /// The first byte of a quote. No token begins with it, so a quote can never settle.
-pub const QUOTE_VERSION: u8 = 0x51;
-/// The first byte of a quote whose listener is encrypted. Nodes sign such quotes from feature level 5 on.
-pub const PRIVATE_QUOTE_VERSION: u8 = 0x52;
+pub const QUOTE_VERSION: u8 = 0x52;
 /// How long a quote can be claimed. Later claims would often find the budget spent.
 pub const QUOTE_LIFE_MS: u64 = 30_000;
 
@@ -113,23 +111,14 @@ fn mask_listener(quote: &mut [u8], key: &[u8; 32]) {
 impl<'a> Quote<'a> {
     /// Signs the quote with the current key, for the cluster with this tag.
     pub fn sign(&self, keys: &TokenKeys, cluster: u32) -> Vec<u8> {
-        self.sign_as(QUOTE_VERSION, keys, cluster)
-    }
-
-    /// Like [`Quote::sign`], but encrypts the listener.
-    pub fn sign_privately(&self, keys: &TokenKeys, cluster: u32) -> Vec<u8> {
-        let mut quote = self.sign_as(PRIVATE_QUOTE_VERSION, keys, cluster);
-        mask_listener(&mut quote, keys.current_key());
-        quote
-    }
-
-    fn sign_as(&self, version: u8, keys: &TokenKeys, cluster: u32) -> Vec<u8> {
         let mut quote = Writer::with_capacity(HEAD_BYTES + self.track_id.len() + MAC_BYTES);
-        quote.put(1, version).put(1, keys.current_id()).put(4, cluster);
+        quote.put(1, QUOTE_VERSION).put(1, keys.current_id()).put(4, cluster);
         quote.put(8, self.campaign).put(4, self.incarnation).put(4, self.revision).put(8, self.listener);
         quote.put(2, self.surface).bytes(&self.market).put(2, self.arm);
         quote.put(4, self.expires_s).put(4, self.score.to_bits()).bytes(self.track_id.as_bytes());
-        keys.sign(quote.finish(), MAC_BYTES)
+        let mut signed = keys.sign(quote.finish(), MAC_BYTES);
+        mask_listener(&mut signed, keys.current_key());
+        signed
     }
 
     /// The content of an authentic quote of the cluster with this tag.
@@ -138,7 +127,7 @@ impl<'a> Quote<'a> {
     /// Why the bytes cannot be claimed at `now_ms`.
     pub fn open(bytes: &'a [u8], keys: &TokenKeys, cluster: u32, now_ms: u64) -> Result<Self, QuoteError> {
         let track_bytes = bytes.len().saturating_sub(HEAD_BYTES + MAC_BYTES);
-        if !(1..=TRACK_BYTES_MAX).contains(&track_bytes) || !matches!(bytes[0], QUOTE_VERSION | PRIVATE_QUOTE_VERSION) {
+        if !(1..=TRACK_BYTES_MAX).contains(&track_bytes) || bytes[0] != QUOTE_VERSION {
             return Err(QuoteError::Invalid);
         }
         let key_id = bytes[1];
@@ -148,7 +137,7 @@ impl<'a> Quote<'a> {
         let mut buffer = [0; QUOTE_BYTES_MAX];
         let signed = &mut buffer[..bytes.len()];
         signed.copy_from_slice(bytes);
-        if let (PRIVATE_QUOTE_VERSION, Ok(key)) = (bytes[0], keys.key(key_id)) {
+        if let Ok(key) = keys.key(key_id) {
             mask_listener(signed, key);
         }
         match keys.verify(key_id, signed, MAC_BYTES) {
@@ -221,22 +210,21 @@ mod tests {
 
     #[test]
     fn a_quote_with_a_flipped_bit_or_a_missing_end_is_refused() {
-        for signed in [QUOTE.sign(&keys(4), CLUSTER), QUOTE.sign_privately(&keys(4), CLUSTER)] {
-            for bit in 0..signed.len() * 8 {
-                let mut flipped = signed.clone();
-                flipped[bit / 8] ^= 1 << (bit % 8);
-                assert!(Quote::open(&flipped, &keys(4), CLUSTER, 0).is_err(), "bit {bit}");
-            }
-            for length in 0..signed.len() {
-                assert_eq!(Quote::open(&signed[..length], &keys(4), CLUSTER, 0), Err(QuoteError::Invalid));
-            }
+        let signed = QUOTE.sign(&keys(4), CLUSTER);
+        for bit in 0..signed.len() * 8 {
+            let mut flipped = signed.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(Quote::open(&flipped, &keys(4), CLUSTER, 0).is_err(), "bit {bit}");
+        }
+        for length in 0..signed.len() {
+            assert_eq!(Quote::open(&signed[..length], &keys(4), CLUSTER, 0), Err(QuoteError::Invalid));
         }
     }
 
     #[test]
     fn equal_offers_for_different_listeners_have_different_masks() {
         let mask = |listener: u64| {
-            let signed = Quote { listener, ..QUOTE }.sign_privately(&keys(4), CLUSTER);
+            let signed = Quote { listener, ..QUOTE }.sign(&keys(4), CLUSTER);
             Reader::new(&signed[LISTENER]).take(8) ^ listener
         };
         let masks: std::collections::BTreeSet<u64> = (0..1_000).map(mask).collect();
@@ -253,11 +241,10 @@ mod tests {
         ) {
             let track_id = &String::from_iter(track);
             let quote = Quote { campaign, incarnation, revision, listener, surface, market, arm, expires_s, score, track_id };
-            for signed in [quote.sign(&keys(4), CLUSTER), quote.sign_privately(&keys(4), CLUSTER)] {
-                prop_assert!(signed.len() <= 120);
-                prop_assert_eq!(Quote::open(&signed, &keys(4), CLUSTER, 0), Ok(quote));
-                prop_assert_eq!(keys(4).open(&signed), Err(TokenError::Quote));
-            }
+            let signed = quote.sign(&keys(4), CLUSTER);
+            prop_assert!(signed.len() <= 120);
+            prop_assert_eq!(Quote::open(&signed, &keys(4), CLUSTER, 0), Ok(quote));
+            prop_assert_eq!(keys(4).open(&signed), Err(TokenError::Quote));
         }
 
         #[test]

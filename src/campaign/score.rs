@@ -1,16 +1,5 @@
 //! The promotion score of one candidate: whether a campaign promotes it, and how much it boosts it.
 
-/// What a score request asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Intent {
-    /// Only scores. Nothing can be billed.
-    Preview,
-    /// Placements that Andante chooses.
-    Slots,
-    /// Offers that the caller may claim.
-    Offers,
-}
-
 /// What the score path needs of a campaign, published by its pacer. Immutable and small: copied, never locked.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Weights {
@@ -18,12 +7,9 @@ pub struct Weights {
     pub mu: f64,
     /// The multiplier for offers. It is 0 until the campaign has measured its traffic, and `mu` from then on.
     pub offer_mu: f64,
-    /// The multiplier for previews. It is `offer_mu`, unless previews are the campaign's only traffic.
-    pub preview_mu: f64,
     /// Worth of one unit of value: learned quality over the running mean of values.
     pub value_scale: f64,
-    /// Normalised price of one micro: 1 over the running mean of prices. A starving campaign multiplies both scales by
-    /// the same gain, which raises its scores and leaves its threshold alone.
+    /// Normalised price of one micro: 1 over the running mean of prices.
     pub price_scale: f64,
     /// Highest score.
     pub boost_cap: f64,
@@ -39,7 +25,7 @@ pub struct Weights {
     pub protection_credit: f32,
 }
 
-/// Limits the offers and slots that a cell may win until the pacer publishes new weights.
+/// Limits the offers that a cell may win until the pacer publishes new weights.
 ///
 /// The pacing threshold is learned from past opportunities, so it is too low at the start of a flight and after a surge of
 /// traffic. Without this limit, a budget could be spent before the threshold has risen.
@@ -61,27 +47,6 @@ impl Throttle {
     #[inline]
     pub fn allows(self, wins: u64, now_ms: u64) -> bool {
         (wins as f32) < self.credit + self.credit_per_ms * now_ms.saturating_sub(self.at_ms) as f32
-    }
-}
-
-/// A campaign's decision about a candidate.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Verdict {
-    /// Promotes it with this score: above 0, at most the boost cap.
-    Promote(f64),
-    /// Its value does not reach the multiplier times its price.
-    NotWorthIt,
-    /// Its organic relevance is below the floor. That is no opportunity: no multiplier changes it.
-    BelowFloor,
-}
-
-impl Verdict {
-    /// The score; 0 if it does not promote.
-    pub fn score(self) -> f64 {
-        match self {
-            Verdict::Promote(score) => score,
-            Verdict::NotWorthIt | Verdict::BelowFloor => 0.0,
-        }
     }
 }
 
@@ -109,8 +74,7 @@ pub fn scattered(value: f64, chance: f64) -> f64 {
     value * (1.0 + SCATTER * (chance - 0.5))
 }
 
-/// A candidate that needs this boost to enter its slate has the value 1, like one of typical relevance in a request
-/// without a slate. One threshold therefore paces both kinds of request.
+/// A candidate that needs this boost to enter its slate has the value 1.
 const TYPICAL_NEED: f64 = 0.25;
 
 /// Every candidate needs at least this boost, so that pacing can also refuse those that tie with the cutoff.
@@ -142,19 +106,9 @@ impl Weights {
         if self.offer_mu == 0.0 && self.throttle.credit < FEW_WINS { FIRST_BOOST } else { f64::INFINITY }
     }
 
-    /// The weights whose `mu` applies to this kind of request.
-    #[inline]
-    pub fn for_intent(self, intent: Intent) -> Self {
-        match intent {
-            Intent::Preview => Self { mu: self.preview_mu, ..self },
-            Intent::Slots => self,
-            Intent::Offers => Self { mu: self.offer_mu, ..self },
-        }
-    }
-
     /// The value that a candidate must exceed at this price.
     pub fn value_needed(&self, price_micros: u64) -> f64 {
-        self.mu * (price_micros as f64 * self.price_scale) / self.value_scale
+        self.offer_mu * (price_micros as f64 * self.price_scale) / self.value_scale
     }
 
     /// The boost that moves exactly the candidates above the threshold into their slates. The boost cap does not limit it.
@@ -162,26 +116,6 @@ impl Weights {
     pub fn boost(&self, price_micros: u64) -> f64 {
         TYPICAL_NEED / self.value_needed(price_micros)
     }
-
-    /// Evaluates a candidate at this price: its organic relevance as the caller gave it, and its value, which is that on
-    /// the scale of its source (see [`crate::relevance`]), scattered. A few nanoseconds, no allocation.
-    ///
-    /// Promotes where value exceeds `mu` x price, both normalised. The score grows with the surplus, from above 0
-    /// towards the boost cap; half of the cap is reached where the surplus is one mean value.
-    #[inline]
-    pub fn evaluate(&self, relevance: f64, value: f64, price_micros: u64) -> Verdict {
-        if relevance.is_nan() || relevance < self.relevance_floor {
-            return Verdict::BelowFloor;
-        }
-        let surplus = value * self.value_scale - self.mu * (price_micros as f64 * self.price_scale);
-        if surplus > 0.0 { Verdict::Promote(lift(surplus, self.boost_cap)) } else { Verdict::NotWorthIt }
-    }
-}
-
-/// Bounded, monotone function of a positive surplus: above 0, at most `cap`.
-fn lift(surplus: f64, cap: f64) -> f64 {
-    // 1 - 1/(1+s) instead of s/(1+s): no infinity over infinity. The lower bound keeps the sign of tiny surpluses.
-    (cap * (1.0 - 1.0 / (1.0 + surplus))).max(f64::MIN_POSITIVE)
 }
 
 #[cfg(test)]
@@ -194,7 +128,6 @@ mod tests {
         Weights {
             mu,
             offer_mu: mu,
-            preview_mu: mu,
             value_scale: 2.0,
             price_scale: 0.01,
             boost_cap: 1.5,
@@ -204,31 +137,6 @@ mod tests {
             floor_factor: 1.0,
             protection_credit: 0.0,
         }
-    }
-
-    #[test]
-    fn verdicts() {
-        let cases = [
-            // relevance, price, mu, verdict
-            (0.05, 1, 0.1, Verdict::BelowFloor),
-            (f64::NAN, 1, 0.1, Verdict::BelowFloor),
-            (-1.0, 1, 0.1, Verdict::BelowFloor),
-            (0.5, 100, 1.0, Verdict::NotWorthIt),
-            (0.5, 100, 2.0, Verdict::NotWorthIt),
-            (1.0, 100, 1.0, Verdict::Promote(0.75)),
-            (0.5, 0, 1.0, Verdict::Promote(0.75)),
-        ];
-        for (relevance, price, mu, verdict) in cases {
-            assert_eq!(weights(mu).evaluate(relevance, relevance, price), verdict, "{relevance} {price} {mu}");
-        }
-    }
-
-    #[test]
-    fn the_value_needed_separates_the_promoted_candidates_from_the_others() {
-        let weights = Weights { offer_mu: 3.0, ..weights(1.0) }.for_intent(Intent::Offers);
-        assert_eq!(weights.value_needed(100), 1.5);
-        assert_eq!(weights.evaluate(1.0, 1.499, 100), Verdict::NotWorthIt);
-        assert!(weights.evaluate(1.0, 1.501, 100).score() > 0.0);
     }
 
     #[test]
@@ -242,25 +150,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_score_is_positive_and_never_above_the_cap(
-            relevance in 0.0..1e6f64, price in 0u64..(1 << 53), mu in 1e-4..1e4f64,
-            value_scale in 1e-9..1e12f64, boost_cap in 1e-6..10.0f64,
+        fn the_boost_never_rises_with_price_or_multiplier(
+            price in 1u64..10_000, dearer in 0u64..10_000, mu in 0.01..100.0f64, choosier in 0.0..100.0f64,
         ) {
-            let weights = Weights { value_scale, price_scale: 1e-3, boost_cap, relevance_floor: 0.0, ..weights(mu) };
-            if let Verdict::Promote(score) = weights.evaluate(relevance, relevance, price) {
-                prop_assert!(score > 0.0 && score <= boost_cap, "{score}");
-            }
-        }
-
-        #[test]
-        fn the_score_never_falls_with_relevance_nor_rises_with_price_or_multiplier(
-            relevance in 0.0..100.0f64, more in 0.0..100.0f64, price in 0u64..10_000, dearer in 0u64..10_000,
-            mu in 0.01..100.0f64, choosier in 0.0..100.0f64,
-        ) {
-            let score = weights(mu).evaluate(relevance, relevance, price).score();
-            prop_assert!(weights(mu).evaluate(relevance + more, relevance + more, price).score() >= score);
-            prop_assert!(weights(mu).evaluate(relevance, relevance, price + dearer).score() <= score);
-            prop_assert!(weights(mu + choosier).evaluate(relevance, relevance, price).score() <= score);
+            let boost = weights(mu).boost(price);
+            prop_assert!(boost > 0.0 && weights(mu).boost(price + dearer) <= boost);
+            prop_assert!(weights(mu + choosier).boost(price) <= boost);
         }
     }
 }

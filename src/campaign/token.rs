@@ -45,7 +45,7 @@ use crate::{
     lift::Method,
     limits::ALLOWANCE_TOKENS_MAX,
     packed::{Reader, Writer},
-    quote::{PRIVATE_QUOTE_VERSION, QUOTE_VERSION},
+    quote::QUOTE_VERSION,
 };
 
 /// The length of a token of version 1.
@@ -91,13 +91,6 @@ pub fn pseudonym(key: &[u8; 32], listener: u64) -> impl Deref<Target = str> + us
 /// The hash of a surface. Fixed for ever.
 pub fn surface_hash(surface: &str) -> u64 {
     xxh3_64(surface.as_bytes())
-}
-
-/// Whether two hashes belong to the same surface. Nodes before feature level 4 send only the low 16 bits of a hash, and
-/// then only these are compared.
-#[inline]
-pub fn is_same_surface(one: u64, other: u64) -> bool {
-    one == other || one.min(other) <= u64::from(u16::MAX) && one as u16 == other as u16
 }
 
 /// The content of a token. Key id and cluster incarnation belong to [`TokenKeys`].
@@ -303,7 +296,7 @@ impl TokenKeys {
     pub fn open(&self, token: &[u8]) -> Result<TokenFields, TokenError> {
         let version = match (token.first(), token.len()) {
             (Some(&version @ 1), TOKEN_V1_BYTES) | (Some(&version @ (2 | 3)), TOKEN_V2_BYTES) => version,
-            (Some(&(QUOTE_VERSION | PRIVATE_QUOTE_VERSION)), _) => return Err(TokenError::Quote),
+            (Some(&QUOTE_VERSION), _) => return Err(TokenError::Quote),
             (Some(0 | 4..), TOKEN_V1_BYTES | TOKEN_V2_BYTES) => return Err(TokenError::Version),
             _ => return Err(TokenError::Length),
         };

@@ -14,7 +14,7 @@
 //! | `router` | The [`Router`], which holds the state of all these modules. |
 //! | `outcome` | Reports and reversals. |
 //! | `tokens` | Quotes, claims and the minting of tokens. |
-//! | `score` | Slates, offers, slots and previews. |
+//! | `score` | Slates and offers. |
 
 pub mod decision_log;
 pub mod exchange;

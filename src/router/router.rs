@@ -7,7 +7,7 @@ use std::sync::{
 
 use andante_actor::cell::{OptInAccess, ScoreQuery};
 use andante_base::{blocked::Blocked, feature, settings::SettingsInForce, work::Workload};
-use andante_campaign::{merge::chance, score::Intent, token::TokenKeys};
+use andante_campaign::{merge::chance, token::TokenKeys};
 use arc_swap::ArcSwap;
 use tokio::task::JoinHandle;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -101,7 +101,7 @@ impl Router {
         self.level.load(Ordering::Relaxed)
     }
 
-    /// The requests for offers or slots that clients sent to this node.
+    /// The requests for slates or offers that clients sent to this node.
     pub fn demand(&self) -> &Demand {
         &self.demand
     }
@@ -117,13 +117,7 @@ impl Router {
     }
 
     /// The query of a request, with the time now. The fields that only bids need are neutral.
-    pub(crate) fn score_query(
-        &self,
-        listener: u64,
-        surface: u64,
-        market: &[u8],
-        intent: Intent,
-    ) -> ScoreQuery<'static> {
+    pub(crate) fn score_query(&self, listener: u64, surface: u64, market: &[u8]) -> ScoreQuery<'static> {
         ScoreQuery {
             now_ms: self.topology.clock.now_ms(),
             monotonic_ms: self.topology.clock.monotonic_ms(),
@@ -131,10 +125,10 @@ impl Router {
             history: None,
             surface,
             market: market.try_into().unwrap_or_default(),
-            intent,
+            is_dry_run: false,
             typical_relevance: 1.0,
             skip_margin: 1.0,
-            opt_ins: OptInAccess::NoSlate,
+            opt_ins: OptInAccess::NoLimit,
             seed: 0,
         }
     }

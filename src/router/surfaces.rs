@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_base::{
     clock::NodeClock,
-    directory_setting, feature,
+    directory_setting,
     surface_list::{self, SETTING, SLOTS},
 };
 use andante_campaign::{key_hash::KeyState, token::surface_hash};
@@ -49,7 +49,7 @@ pub(crate) struct Surfaces {
 #[derive(Default)]
 struct Loaded {
     /// The revision of the setting, the day on which it was read, and whether the cluster recorded days then.
-    version: Option<(u64, u32, bool)>,
+    version: Option<(u64, u32)>,
     /// The number and the last day of each surface, by the hash of its name.
     listed: BTreeMap<u64, (u16, u32)>,
     has_room: bool,
@@ -95,21 +95,19 @@ impl Surfaces {
     /// Finds a surface in the directory's list, and has its use recorded.
     fn look_up(&self, name: &str, hash: u64, directory: &Directory) -> Option<u16> {
         let today = surface_list::day(self.clock.agreed_ms());
-        let records_days = feature::level(directory) >= feature::ROOM;
-        let version =
-            Some((directory.settings.get(SETTING).map_or(0, |setting| setting.revision), today, records_days));
+        let version = Some((directory.settings.get(SETTING).map_or(0, |setting| setting.revision), today));
         let mut loaded = self.loaded.lock();
         if loaded.version != version {
             let list = surface_list::names(directory);
             loaded.listed = list.entries().map(|(name, number, day)| (surface_hash(name), (number, day))).collect();
             // The first write after an upgrade starts the days after which the old names give way.
-            let lacks_days = records_days && list.last_days.len() < list.names.len();
+            let lacks_days = list.last_days.len() < list.names.len();
             (loaded.version, loaded.has_room) = (version, lacks_days || list.taken(today) < SLOTS);
             let is_listed = |hash: &u64, number: u16| loaded.listed.get(hash).is_some_and(|listed| listed.0 == number);
             self.checked.pin().retain(|hash, (number, _)| is_listed(hash, *number));
         }
         let (number, last_day) = *loaded.listed.get(&hash)?;
-        if records_days && last_day < today {
+        if last_day < today {
             let _next_look_tries_again = self.requests.try_send(name.into());
         }
         self.checked.pin().insert(hash, (number, Instant::now() + CHECKED_FOR));
@@ -141,7 +139,7 @@ async fn write(host: Arc<Host>, clock: Arc<NodeClock>, mut queue: mpsc::Receiver
     while queue.recv_many(&mut requested, SLOTS).await > 0 {
         let written = directory_setting::change(&host, SETTING, Instant::now() + WRITE_TIMEOUT, |directory| {
             // With a wrong clock, surfaces that are in use could lose their slots.
-            let records_days = feature::level(directory) >= feature::ROOM && clock.trusted();
+            let records_days = clock.trusted();
             let mut list = surface_list::names(directory);
             list.enter(&requested, records_days.then(|| surface_list::day(clock.agreed_ms())));
             Ok::<_, SettingError>((list.encode_to_vec(), ()))

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use andante::client::{
     ADDRESSES_MAX, Authority, BatcherConfig, CallError, ClaimOptions, Client, ClientConfig, ConfigError, Deadlines,
     FeedStream, HoldOut, Incomplete, InvalidShare, ListenerHistory, OutcomeBatcher, RankRequest, RankedTrack, Ranking,
-    Receipt, Reported, Reread, Reversed, ScoreRetries, SendError, Slate, event, placement_id, v1,
+    Receipt, Reported, Reread, Reversed, SendError, Slate, event, placement_id, v1,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);

@@ -1,6 +1,6 @@
 //! What a quote says about its campaign, read without its key.
 
-use andante_campaign::quote::{PRIVATE_QUOTE_VERSION, QUOTE_VERSION};
+use andante_campaign::quote::QUOTE_VERSION;
 
 use super::token::big_endian;
 use crate::linearizability::Version;
@@ -19,7 +19,7 @@ pub struct QuoteId {
 impl QuoteId {
     /// Reads a quote. Returns `None` if the bytes are too few or do not begin like a quote.
     pub fn read(quote: &[u8]) -> Option<Self> {
-        let head = quote.get(..22).filter(|head| matches!(head[0], QUOTE_VERSION | PRIVATE_QUOTE_VERSION))?;
+        let head = quote.get(..22).filter(|head| head[0] == QUOTE_VERSION)?;
         Some(Self {
             cluster: big_endian(&head[2..6]) as u32,
             campaign: big_endian(&head[6..14]),

@@ -17,7 +17,7 @@ pub mod verdict;
 
 use std::{ops::Range, sync::atomic::Ordering, time::Duration};
 
-use andante_client::{ClientConfig, Deadlines, Incomplete, ScoreRetries};
+use andante_client::{ClientConfig, Deadlines};
 use andante_tools::verify::{MeteredClient, Timeouts};
 use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
@@ -68,9 +68,11 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
     let mut nodes = Nodes::new(setup, machine);
     let operator = Operator::form(&mut nodes, layout).await.context("the cluster did not form")?;
     // The client does not repeat a score whose reply lacks a shard, so the run sees every such reply.
-    let score_retries = ScoreRetries { incomplete: Incomplete::Accept, lost_placements: false };
-    let mut config =
-        ClientConfig { deadlines: Deadlines::each(setup.deadline), score_retries, ..operator.config.clone() };
+    let mut config = ClientConfig {
+        deadlines: Deadlines::each(setup.deadline),
+        accepts_incomplete: true,
+        ..operator.config.clone()
+    };
     if let Some(node) = setup.serve_only() {
         nodes.start(node)?;
         config.addresses.push(nodes.address(node));

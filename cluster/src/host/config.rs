@@ -46,6 +46,8 @@ pub struct HostConfig {
     pub plaintext_peers: bool,
     /// Highest feature level of the layer above.
     pub feature_level: u32,
+    /// Below this level of the cluster, no command is proposed to a shard. No upgrade can be held there.
+    pub working_level: u32,
     /// The node keeps the format of its data, and reports only that format's feature level, until
     /// [`Host::finalize_upgrade`](super::Host::finalize_upgrade) is called. The previous program can open the data
     /// meanwhile.
@@ -74,6 +76,7 @@ impl HostConfig {
             has_moved: false,
             plaintext_peers: false,
             feature_level: 1,
+            working_level: 1,
             hold_upgrade: false,
             snapshot_every: 50_000,
             min_free_bytes: 1 << 30,

@@ -25,6 +25,17 @@ pub enum StartError {
         /// Newest format this program reads.
         known: u32,
     },
+    /// The upgrade cannot be held, because the node could not work at the level of its data. Nothing was changed.
+    #[error(
+        "the data directory has feature level {found}, but an upgrade can be held only from level {needed} on. Upgrade to \
+         the previous release first, or make a backup and start without `hold_upgrade`"
+    )]
+    TooOldToHold {
+        /// The feature level of the data.
+        found: u32,
+        /// The lowest level at which this program works.
+        needed: u32,
+    },
     /// The number of shards is chosen once, when the cluster is formed.
     #[error("this cluster has {stored} shards, which can't be changed to {asked}. Remove the `shards` setting")]
     ShardCountDiffers {

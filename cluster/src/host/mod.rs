@@ -184,6 +184,7 @@ impl Host {
         if shard.0 >= self.identity.shards {
             return Err(ProposeError::Unavailable("there is no such shard"));
         }
+        self.shared.check_level()?;
         match self.group(shard) {
             Some(group) => group.propose(command, deadline).await,
             None => Err(ProposeError::NotLeader { leader: None }),
@@ -197,6 +198,7 @@ impl Host {
     /// As [`Host::propose`].
     #[boxed]
     pub async fn submit(&self, shard: ShardId, command: Bytes, deadline: Instant) -> Result<Applied, ProposeError> {
+        self.shared.check_level()?;
         self.shared.submit(shard.group(), command, deadline).await
     }
 

@@ -47,6 +47,8 @@ pub(super) struct Shared {
     pub(super) cluster_id: [u8; 16],
     /// Highest feature level of the layer above.
     pub(super) feature_level: u32,
+    /// See [`HostConfig::working_level`](super::HostConfig::working_level).
+    pub(super) working_level: u32,
     /// The feature level that this node reports to the cluster. It is lower while an upgrade is held.
     pub(super) announced_level: watch::Sender<u32>,
     /// How long a node may be unreachable before its replicas are rebuilt elsewhere, milliseconds; 0: for ever.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Host, SettingError,
+    Host, ProposeError, SettingError,
     shared::Shared,
     start::identity::{format_of, write_identity},
 };
@@ -113,6 +113,17 @@ pub(super) async fn follow_finalized(shared: Arc<Shared>, data_dir: PathBuf, ide
             None => return,
         }
         shared.announced_level.send_replace(level);
+    }
+}
+
+impl Shared {
+    /// Refuses a shard's command while a replica's program may be too old to read it.
+    pub(super) fn check_level(&self) -> Result<(), ProposeError> {
+        let level = self.directory.borrow().cluster.as_ref().map_or(1, |cluster| cluster.feature_level);
+        if level < self.working_level {
+            return Err(ProposeError::Unavailable("the cluster waits until every node runs this program"));
+        }
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Counts the final contest of an auction.
 
 use andante_api::v1::DecisionReason;
-use andante_campaign::{listener_cost::SlateCost, merge::Bid, opt_in::OptInSlate, score::Intent, slate::Contest};
+use andante_campaign::{listener_cost::SlateCost, merge::Bid, opt_in::OptInSlate, slate::Contest};
 
 use super::{Auction, AuctionRequest, Awarded, contest::have_one_owner};
 use crate::cell::{CAPPED, Cell, ScoreQuery, SlateBid, Standing};
@@ -35,7 +35,7 @@ impl Auction {
             (*candidate, *entry) == (winner.candidate, winner.entry)
         };
         if let Some((.., bid)) = self.cell_bids.iter_mut().find(is_winner) {
-            cell.count_bid(query, bid, Standing::of(&awarded.contest, winner.candidate), false);
+            cell.count_bid(query, bid, Standing::of(&awarded.contest, winner.candidate));
             bid.is_counted = true;
         }
     }
@@ -50,7 +50,7 @@ impl Auction {
         played: &[Bid],
     ) -> Concluded {
         let Awarded { contest, protected, withdrawn, beyond_cap } = awarded;
-        let AuctionRequest { query, relevances, is_dry_run, .. } = *request;
+        let AuctionRequest { query, relevances, .. } = *request;
         self.excluded.extend(beyond_cap.iter().map(|&(candidate, campaign)| (candidate, campaign, CAPPED)));
         if !self.excluded.is_empty() {
             self.excluded.sort_unstable_by_key(|&(candidate, campaign, _)| (candidate, campaign));
@@ -63,7 +63,7 @@ impl Auction {
                 }
             }
         }
-        let counts = query.intent != Intent::Preview && !is_dry_run;
+        let counts = !query.is_dry_run;
         if counts {
             self.charge_protection(request, &cells, contest, protected);
             for position in contest.displaced_by_paid() {
@@ -78,13 +78,13 @@ impl Auction {
             let reason = if bid.is_opt_in() {
                 let lacks_room = contest.winners.len() >= request.room && bid.can_win();
                 let standing = (Standing::of_opt_in(contest, candidate), lacks_room);
-                cell.conclude_opt_in(query, bid, standing, &mut opt_ins, is_dry_run)
+                cell.conclude_opt_in(query, bid, standing, &mut opt_ins)
             } else if is_moved_by_opt_in(contest, cells(candidate), candidate, cell) {
                 cell.pass_to_opt_in(query)
             } else if withdrawn.contains(&cell.key) && bid.can_win() {
                 cell.pass_for_own_track(query)
             } else {
-                cell.conclude(query, bid, Standing::of(contest, candidate), is_dry_run)
+                cell.conclude(query, bid, Standing::of(contest, candidate))
             };
             if counts {
                 // The cell may have made its step while the request waited for a token.

@@ -1,4 +1,4 @@
-//! The score path of a request that says where its slate ends.
+//! A cell's part in the auction for a slate.
 //!
 //! A candidate's cutoff depends on the other campaigns' boosts, so there are two steps. First each cell bids its one
 //! boost. After the contest, each cell learns which boost its candidate would have needed.
@@ -137,10 +137,9 @@ impl Cell {
         query: &ScoreQuery,
         context: BidContext,
         (track, relevance): (u64, f64),
-        is_dry_run: bool,
     ) -> Result<SlateBid, DecisionReason> {
         let view = self.view.load();
-        let Admitted { track_quality, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
+        let Admitted { track_quality, is_held_back } = self.admit(query, &view, (track, relevance))?;
         let SampledBid { factor, wanted, score, competing } =
             view.bid_at(query, context, relevance, track_quality, query.random(self.key, track));
         let delivery = match is_held_back {
@@ -173,25 +172,25 @@ impl Cell {
 
     /// Counts the opportunity of a bid, unless that has been done.
     #[inline]
-    pub(crate) fn count_bid(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing, is_dry_run: bool) {
+    pub(crate) fn count_bid(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing) {
         if bid.is_counted {
             return;
         }
         if bid.is_opt_in {
-            return self.count_opportunity(query, (0.0, true), 1, is_dry_run);
+            return self.count_opportunity(query, (0.0, true), 1);
         }
         let need = need(bid.relevance, standing.cutoff);
         let is_closed = bid.is_held_back || need >= bid.cap && standing.winner != Some(self.key);
-        self.count_opportunity(query, (bid.factor * value_of_need(need), is_closed), bid.price_micros, is_dry_run);
+        self.count_opportunity(query, (bid.factor * value_of_need(need), is_closed), bid.price_micros);
     }
 
     /// Counts the opportunity of a paid bid, and what became of it. Returns the decision.
     #[inline]
-    pub fn conclude(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing, is_dry_run: bool) -> DecisionReason {
+    pub fn conclude(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing) -> DecisionReason {
         let need = need(bid.relevance, standing.cutoff);
         let is_won = standing.winner == Some(self.key);
         let is_out_of_reach = need >= bid.cap && !is_won;
-        self.count_bid(query, bid, standing, is_dry_run);
+        self.count_bid(query, bid, standing);
         let refusal = match bid.refusal {
             _ if is_won => return DecisionReason::Promoted,
             Some(refusal) if bid.is_held_back || bid.wanted > need => refusal,
@@ -207,23 +206,20 @@ impl Cell {
     /// The bid for a request on another node. This node does not know the other bids of that request, so it counts the
     /// opportunity as if the campaign were the only bidder.
     pub fn bid_alone(&self, query: &ScoreQuery, context: BidContext, candidate: (u64, f64)) -> Option<PricedScore> {
-        if !context.has_slate {
-            return self.bid_without_slate(query, context, candidate, false).ok();
-        }
-        let bid = self.bid_for_slate(query, context, candidate, false).ok()?;
+        let bid = self.bid_for_slate(query, context, candidate).ok()?;
         let winner = bid.can_win().then_some(self.key);
         let standing = Standing { cutoff: context.cutoff, winner };
         if bid.is_opt_in {
-            self.conclude_opt_in(query, &bid, (standing, false), &mut OptInSlate::default(), false);
+            self.conclude_opt_in(query, &bid, (standing, false), &mut OptInSlate::default());
         } else {
-            self.conclude(query, &bid, standing, false);
+            self.conclude(query, &bid, standing);
         }
         winner.map(|_| PricedScore { score: bid.score, price_micros: bid.price_micros })
     }
 
     /// Counts a candidate that the listener hears without promotion. Returns the decision.
-    pub fn pass_organic(&self, query: &ScoreQuery, track: u64, is_dry_run: bool) -> DecisionReason {
-        match self.wake_for(query, &self.view.load(), track, is_dry_run) {
+    pub fn pass_organic(&self, query: &ScoreQuery, track: u64) -> DecisionReason {
+        match self.wake_for(query, &self.view.load(), track) {
             Ok(()) => self.refuse(query, (Some(LostReason::Organic), DecisionReason::Organic)),
             Err(reason) => reason,
         }

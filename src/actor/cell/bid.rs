@@ -1,11 +1,11 @@
-//! The one function that makes a bid. Requests of every mode, other nodes' requests, explanations and the decision log
+//! The one function that makes a bid. Requests, other nodes' requests, explanations and the decision log
 //! all call [`View::bid_at`], so they cannot disagree.
 
 use andante_campaign::{
     goal::GoalKind,
     listener_cost::Ceiling,
     quote::quoted_score,
-    score::{Intent, bounded, need, scattered},
+    score::{need, scattered},
 };
 
 use super::{Cell, ScoreQuery, View};
@@ -14,21 +14,14 @@ use super::{Cell, ScoreQuery, View};
 const NEUTRAL_DRAW: f64 = 0.5;
 
 /// What all bids of a request have in common.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct BidContext {
-    /// Whether the request says where its slate ends.
-    pub has_slate: bool,
-    /// The lowest relevance in the slate without promotion. Without a slate, it is an estimate that judges slots, or 0.
+    /// The lowest relevance in the slate without promotion.
     pub cutoff: f64,
     /// The limit on the boosts of paid campaigns.
     pub ceiling: Ceiling,
     /// Whether a new campaign with a small budget can count on better opportunities than its first one.
     pub has_choice: bool,
-}
-
-impl BidContext {
-    /// The context of a request without a slate, on a surface without a limit.
-    pub const OPEN: Self = Self { has_slate: false, cutoff: 0.0, ceiling: Ceiling::NONE, has_choice: false };
 }
 
 /// A campaign's bid for one candidate after one draw.
@@ -40,9 +33,6 @@ pub(super) struct SampledBid {
     pub(super) wanted: f64,
     pub(super) score: f64,
     /// The score with which the bid competes, or 0 if it cannot win.
-    ///
-    /// Without a slate, this is the wanted score. The ceiling would make all scores equal, and the order of the candidates
-    /// would then choose the winners.
     pub(super) competing: f64,
 }
 
@@ -81,21 +71,9 @@ impl View {
         draw: f64,
     ) -> SampledBid {
         let factor = scattered(track_quality.quality, draw);
-        let weights = self.weights.for_intent(query.intent);
+        let weights = &self.weights;
         let price_micros = self.settings.price_micros;
         let ceiling = self.ceiling(context);
-        if !context.has_slate {
-            let value = factor * bounded(relevance / query.typical_relevance);
-            let wanted = weights.evaluate(relevance, value, price_micros).score();
-            // A caller plays a slot whatever its score, so the ceiling must be able to lift it above the cutoff.
-            let is_too_far = query.intent == Intent::Slots && relevance * (1.0 + ceiling) < context.cutoff;
-            return SampledBid {
-                factor,
-                wanted,
-                score: wanted.min(ceiling),
-                competing: if is_too_far { 0.0 } else { wanted },
-            };
-        }
         let boosts = if self.settings.goal == GoalKind::OptIn {
             // A disliked track gets nothing from its artist's floor.
             let floor_factor = if track_quality.is_disliked { 1.0 } else { f64::from(weights.floor_factor) };
@@ -145,12 +123,7 @@ impl Cell {
             TrackQuality { quality, ..view.track_quality(query, track) },
             NEUTRAL_DRAW,
         );
-        let needed = if context.has_slate {
-            context.cutoff / (1.0 + sampled.score)
-        } else {
-            let value = view.weights.for_intent(query.intent).value_needed(view.settings.price_micros);
-            (value / quality * query.typical_relevance).max(context.cutoff / (1.0 + view.ceiling(context)))
-        };
+        let needed = context.cutoff / (1.0 + sampled.score);
         let is_promoted = sampled.competing > 0.0 && relevance >= view.floor(query);
         (if is_promoted { sampled.score } else { 0.0 }, needed.max(view.floor(query)).min(f64::MAX))
     }

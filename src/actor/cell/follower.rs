@@ -1,7 +1,7 @@
 //! A cell's work on a node that does not lead its shard: it reports to the leader and applies the answer.
 //!
 //! A cell that can get no allowance *relies on the leader* for each token. It stops asking for an allowance, and its calls
-//! for tokens carry its reports. A leader of feature level 4 refuses no cell and lets none be quiet.
+//! for tokens carry its reports.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -156,7 +156,7 @@ impl<'a> Follower<'a> {
         !self.state().leader_lacks_tokens.load(Ordering::Relaxed)
     }
 
-    /// Whether it is worth asking the leader for a slot's token. The latest answer of a cell that relies on the leader may
+    /// Whether it is worth asking the leader for a token. The latest answer of a cell that relies on the leader may
     /// be old, and it often dates from the moment after the leader's only token was taken. Free money then decides. It also
     /// decides for a request that cannot use this node's own allowance.
     pub(super) fn expects_token(self, query: &ScoreQuery, settings: &CellSettings) -> bool {

@@ -108,9 +108,7 @@ impl<'a> Inbox<'a> {
             schedule.request_step();
         } else if report.runs_out || schedule.is_busy() {
             schedule.wake_now();
-        } else if report.seen.opportunities + report.seen.takes + report.seen.previews > 0
-            || !report.seen.lost.is_empty()
-        {
+        } else if report.seen.opportunities + report.seen.takes > 0 || !report.seen.lost.is_empty() {
             schedule.wake();
         }
     }

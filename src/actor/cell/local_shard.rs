@@ -5,11 +5,10 @@ use std::{
     collections::{BTreeSet, VecDeque},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
-use andante_base::feature;
 use andante_campaign::{controller::schedule::Site, quality::usual::UsualSkips};
 use andante_cluster::ShardId;
 use andante_machine::mutant;
@@ -72,8 +71,6 @@ pub struct LocalShard {
     pub tick_ms: u64,
     /// The campaigns' actors are on this node.
     hosts_actors: AtomicBool,
-    /// The cluster's feature level at the supervisor's latest tick.
-    level: AtomicU32,
     /// The cells may issue tokens until this monotonic time.
     until_ms: AtomicU64,
     /// Answers that count only once this node has followed the log as far as the leader had. Before that, the node may
@@ -112,7 +109,6 @@ impl LocalShard {
             id,
             tick_ms,
             hosts_actors: AtomicBool::new(false),
-            level: AtomicU32::new(0),
             until_ms: AtomicU64::new(0),
             answers: Mutex::default(),
             woken: Mutex::default(),
@@ -134,16 +130,6 @@ impl LocalShard {
     /// Whether this node runs the actors of the shard's campaigns.
     pub fn hosts_actors(&self) -> bool {
         self.hosts_actors.load(Ordering::Acquire)
-    }
-
-    /// Tells the actors the cluster's feature level.
-    pub fn set_level(&self, level: u32) {
-        self.level.store(level, Ordering::Relaxed);
-    }
-
-    /// The most allowances that a campaign may have open at that level.
-    pub fn open_allowances_max(&self) -> usize {
-        feature::open_allowances_max(self.level.load(Ordering::Relaxed))
     }
 
     pub(super) fn site(&self) -> Site {

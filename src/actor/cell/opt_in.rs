@@ -4,23 +4,21 @@ use andante_api::v1::DecisionReason;
 use andante_campaign::{
     explain::LostReason,
     opt_in::{OptInSlate, OptInTerms},
-    score::{Intent, need},
+    score::need,
 };
 
 use super::{Cell, OffTarget, ScoreQuery, SlateBid, Standing};
 
-/// Whether opt-ins may bid in a request. Only a limit on listener cost bounds them, and it needs a slate.
+/// Whether opt-ins may bid in a request. Only a limit on listener cost bounds them.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum OptInAccess {
-    /// The request does not say where its slate ends.
-    NoSlate,
     /// Its surface has no limit.
     NoLimit,
     /// They bid on these terms.
     Open(OptInTerms),
 }
 
-/// The access in a request with a slate. A meter has terms for opt-ins only under a limit.
+///  A meter has terms for opt-ins only under a limit.
 impl From<Option<OptInTerms>> for OptInAccess {
     #[inline]
     fn from(terms: Option<OptInTerms>) -> Self {
@@ -33,7 +31,6 @@ impl OptInAccess {
     #[inline]
     pub fn terms(self) -> Result<OptInTerms, OffTarget> {
         match self {
-            Self::NoSlate => Err(OffTarget::NoSlate),
             Self::NoLimit => Err(OffTarget::NoLimit),
             Self::Open(terms) => Ok(terms),
         }
@@ -52,14 +49,13 @@ impl Cell {
         bid: &SlateBid,
         (standing, lacks_room): (Standing, bool),
         slate: &mut OptInSlate,
-        is_dry_run: bool,
     ) -> DecisionReason {
         let Ok(terms) = query.opt_ins.terms() else { return DecisionReason::NoCostLimit };
         let is_won = standing.winner == Some(self.key);
         let is_open = standing.winner.is_none() && need(bid.relevance, standing.cutoff) < bid.cap;
-        self.count_bid(query, bid, standing, is_dry_run);
+        self.count_bid(query, bid, standing);
         slate.boost_cap = slate.boost_cap.max(bid.cap);
-        if (is_won || is_open) && !bid.is_disliked && bid.refusal.is_none() && query.intent != Intent::Preview {
+        if (is_won || is_open) && !bid.is_disliked && bid.refusal.is_none() && !query.is_dry_run {
             self.traffic().due(terms.floor_share);
             slate.opportunities += 1;
             slate.wins += u32::from(is_won);

@@ -79,7 +79,7 @@ impl Cell {
 
     fn count_out_of_reach(&self, query: &ScoreQuery, (track, relevance): (u64, f64), need: f64, weight: u32) {
         let view = self.view.load();
-        if self.wake_for(query, &view, track, false).is_err() {
+        if self.wake_for(query, &view, track).is_err() {
             return;
         }
         let Ok(admitted) = view.admit(query, track, relevance) else {

@@ -9,10 +9,9 @@ use andante_campaign::{
     goal::GoalKind,
     guardrails::{Capped, History},
     merge::chance,
-    score::{Intent, bounded, scattered},
 };
 
-use super::{BidContext, Cell, CellSettings, HolderState, OptInAccess, View, bid::TrackQuality};
+use super::{Cell, CellSettings, HolderState, OptInAccess, View, bid::TrackQuality};
 
 /// The parts of a score request that are the same for all its candidates.
 #[derive(Debug, Clone, Copy)]
@@ -29,8 +28,8 @@ pub struct ScoreQuery<'a> {
     pub surface: u64,
     /// The two letters of the market.
     pub market: [u8; 2],
-    /// What the request asks for. A claim has the intent of its offer.
-    pub intent: Intent,
+    /// Whether the request must change nothing that the cells have counted.
+    pub is_dry_run: bool,
     /// The typical relevance of the request's source. It is above 0.
     pub typical_relevance: f64,
     /// The cluster's margin of skips, above which a track is held back.
@@ -42,12 +41,6 @@ pub struct ScoreQuery<'a> {
 }
 
 impl ScoreQuery<'_> {
-    /// The value of a candidate to a campaign: its relevance on the scale of its source, with a little random scatter.
-    #[inline]
-    pub fn value(&self, campaign: u64, track: u64, relevance: f64) -> f64 {
-        scattered(bounded(relevance / self.typical_relevance), self.random(campaign, track))
-    }
-
     #[inline]
     pub(super) fn moment(&self) -> Moment {
         Moment { now_ms: self.now_ms, monotonic_ms: self.monotonic_ms }
@@ -91,8 +84,6 @@ pub enum TakeRefused {
     FrequencyCap,
     /// The current allowance has no token left.
     NoAllowance,
-    /// This cell has no token, but the leader may have one. The caller should ask it.
-    AtLeader,
 }
 
 /// Why a request with one of the campaign's tracks did not match its targeting.
@@ -102,8 +93,6 @@ pub enum OffTarget {
     Market([u8; 2]),
     /// The request came from a surface that the campaign does not target.
     Surface,
-    /// The campaign carries an opt-in, and the request did not say where its slate ends.
-    NoSlate,
     /// The campaign carries an opt-in, and the surface has no limit on listener cost.
     NoLimit,
 }
@@ -114,7 +103,6 @@ impl OffTarget {
         match self {
             Self::Market(market) => u16::from_be_bytes(market),
             Self::Surface => 0,
-            Self::NoSlate => 1,
             Self::NoLimit => 2,
         }
     }
@@ -123,8 +111,7 @@ impl OffTarget {
     pub fn from_code(code: u16) -> Self {
         match code {
             0 => Self::Surface,
-            1 => Self::NoSlate,
-            2 => Self::NoLimit,
+            1 | 2 => Self::NoLimit,
             market => Self::Market(market.to_be_bytes()),
         }
     }
@@ -170,54 +157,17 @@ impl View {
 }
 
 impl Cell {
-    /// The bid for a request without a slate and without a limit.
-    #[cfg(test)]
-    pub(crate) fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<PricedScore, DecisionReason> {
-        self.bid_without_slate(query, BidContext::OPEN, (track, relevance), false)
-    }
-
-    /// The campaign's bid for one candidate, or the first reason why it makes none. The cell checks all targeting
-    /// again, because the catalog may be stale. The reason is `Unspecified` if the campaign does not contain the track.
-    ///
-    /// The reply must lower a winner's score to its [ceiling](View::ceiling). A preview that is a dry run is not
-    /// counted and does not wake the campaign's actor.
-    pub fn bid_without_slate(
-        &self,
-        query: &ScoreQuery,
-        context: BidContext,
-        (track, relevance): (u64, f64),
-        is_dry_run: bool,
-    ) -> Result<PricedScore, DecisionReason> {
-        let view = self.view.load();
-        let Admitted { track_quality, is_held_back } = self.admit(query, &view, (track, relevance), is_dry_run)?;
-        let sampled = view.bid_at(query, context, relevance, track_quality, query.random(self.key, track));
-        let value = sampled.factor * bounded(relevance / query.typical_relevance);
-        let price_micros = view.settings.price_micros;
-        self.count_opportunity(query, (value, is_held_back), price_micros, is_dry_run);
-        if is_held_back {
-            return Err(self.refuse(query, (Some(LostReason::HeldBack), DecisionReason::HeldBack)));
-        }
-        if sampled.wanted <= 0.0 {
-            return Err(self.why_paced(query));
-        }
-        self.check_delivery(query, &view).map_err(|refusal| self.refuse(query, refusal))?;
-        if sampled.competing <= 0.0 {
-            return Err(self.refuse(query, (Some(LostReason::ListenerCost), DecisionReason::ListenerCost)));
-        }
-        Ok(PricedScore { score: sampled.competing, price_micros })
-    }
-
     /// The first reason, apart from its boost, for which the campaign cannot promote a candidate. This counts nothing.
     pub fn obstacle(&self, query: &ScoreQuery, (track, relevance): (u64, f64)) -> Option<DecisionReason> {
         let view = self.view.load();
-        let preview = &ScoreQuery { intent: Intent::Preview, ..*query };
-        match self.admit(preview, &view, (track, relevance), true) {
+        let trial = &ScoreQuery { is_dry_run: true, ..*query };
+        match self.admit(trial, &view, (track, relevance)) {
             Err(reason) => Some(reason),
             Ok(admitted) if admitted.is_held_back => Some(DecisionReason::HeldBack),
-            Ok(_) if self.frequency_cap().room(preview, view.settings.frequency).is_err() => {
+            Ok(_) if self.frequency_cap().room(trial, view.settings.frequency).is_err() => {
                 Some(DecisionReason::FrequencyCap)
             }
-            Ok(_) => self.why_capped(preview),
+            Ok(_) => self.why_capped(trial),
         }
     }
 
@@ -228,29 +178,22 @@ impl Cell {
         query: &ScoreQuery,
         view: &View,
         (track, relevance): (u64, f64),
-        is_dry_run: bool,
     ) -> Result<Admitted, DecisionReason> {
-        self.wake_for(query, view, track, is_dry_run)?;
+        self.wake_for(query, view, track)?;
         view.admit(query, track, relevance)
             .map_err(|reason| self.refuse(query, (Some(LostReason::RelevanceFloor), reason)))
     }
 
     /// Checks the targeting. It also marks the cell, so that the next tick passes its counts on to the actor.
     #[inline]
-    pub(super) fn wake_for(
-        &self,
-        query: &ScoreQuery,
-        view: &View,
-        track: u64,
-        is_dry_run: bool,
-    ) -> Result<(), DecisionReason> {
+    pub(super) fn wake_for(&self, query: &ScoreQuery, view: &View, track: u64) -> Result<(), DecisionReason> {
         self.check_targeting(query, track, &view.settings)?;
-        if query.history.is_some() && view.settings.frequency.is_set() && query.intent != Intent::Preview {
+        if query.history.is_some() && view.settings.frequency.is_set() && !query.is_dry_run {
             self.shard.note_history(query.monotonic_ms);
         }
         let quarantined = self.state() == HolderState::Quarantined;
         // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
-        if !(is_dry_run || (quarantined && self.shard.hosts_actors())) {
+        if !(query.is_dry_run || (quarantined && self.shard.hosts_actors())) {
             self.schedule().wake();
         }
         if quarantined { Err(DecisionReason::NoAllowance) } else { Ok(()) }
@@ -258,27 +201,19 @@ impl Cell {
 
     /// Counts an opportunity of this value. The pacer does not plan to buy one that `is_closed`.
     #[inline]
-    pub(super) fn count_opportunity(
-        &self,
-        query: &ScoreQuery,
-        (value, is_closed): (f64, bool),
-        price_micros: u64,
-        is_dry_run: bool,
-    ) {
-        if query.intent == Intent::Preview {
-            if !is_dry_run {
-                self.traffic().preview(if is_closed { 0.0 } else { value }, price_micros);
-            }
-        } else if self.traffic().opportunity(value, is_closed, price_micros).contains(&self.schedule().step_threshold())
-        {
+    pub(super) fn count_opportunity(&self, query: &ScoreQuery, (value, is_closed): (f64, bool), price_micros: u64) {
+        if query.is_dry_run {
+            return;
+        }
+        if self.traffic().opportunity(value, is_closed, price_micros).contains(&self.schedule().step_threshold()) {
             self.schedule().wake_now();
         }
     }
 
-    /// Counts the loss, unless the request is a preview, and returns the decision.
+    /// Counts the loss, unless the request is a dry run, and returns the decision.
     #[inline]
     pub(super) fn refuse(&self, query: &ScoreQuery, (lost, reason): Refusal) -> DecisionReason {
-        if let Some(lost) = lost.filter(|_| query.intent != Intent::Preview) {
+        if let Some(lost) = lost.filter(|_| !query.is_dry_run) {
             self.traffic().lost(lost);
         }
         reason
@@ -316,9 +251,6 @@ impl Cell {
         })?;
         let can_get_token = || {
             let is_follower = !self.shard.hosts_actors();
-            if query.intent == Intent::Slots {
-                return is_follower && self.follower().expects_token(query, &view.settings);
-            }
             let at_leader = is_follower && self.follower().leader_has_tokens();
             !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query.moment()))
         };
@@ -336,7 +268,7 @@ impl Cell {
 
     /// Makes a follower's cell report to the leader soon, because outdated weights may have cost it a placement.
     fn needs_answer(&self, query: &ScoreQuery) {
-        if query.intent != Intent::Preview {
+        if !query.is_dry_run {
             self.schedule().end_quiet();
             self.follower().note_missing_token();
         }
@@ -351,13 +283,12 @@ impl Cell {
         if let Some(off_target) =
             off_target.or_else(|| query.opt_ins.terms().err().filter(|_| settings.goal == GoalKind::OptIn))
         {
-            if query.intent != Intent::Preview {
+            if !query.is_dry_run {
                 self.sample_off_target(off_target, query.now_ms);
             }
             return Err(match off_target {
                 OffTarget::Market(_) => DecisionReason::OtherMarket,
                 OffTarget::Surface => DecisionReason::OtherSurface,
-                OffTarget::NoSlate => DecisionReason::NoSlateLength,
                 OffTarget::NoLimit => DecisionReason::NoCostLimit,
             });
         }
@@ -365,30 +296,6 @@ impl Cell {
             return Err(DecisionReason::Unspecified);
         }
         if self.funds.is_exhausted() { Err(DecisionReason::BudgetExhausted) } else { Ok(()) }
-    }
-
-    /// Issues one token for the query's listener. A refusal counts as a lost placement, unless the leader is to be
-    /// asked.
-    pub fn take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
-        let taken = self.try_take(query, &self.view.load().settings);
-        match taken {
-            Ok(_) | Err(TakeRefused::AtLeader) => self.traffic().won(),
-            Err(TakeRefused::FrequencyCap) => self.traffic().lost(LostReason::FrequencyCap),
-            Err(_) => self.traffic().lost(LostReason::NoAllowance),
-        }
-        taken
-    }
-
-    /// Like [`Cell::take`], for a slot on another node. It issues nothing if the campaign is too far ahead of its plan.
-    pub fn take_for_peer(&self, query: &ScoreQuery) -> Option<Result<Taken, TakeRefused>> {
-        let taken = self.inbox().admits_take(query.now_ms).then(|| self.take(query))?;
-        // A node with an allowance for requests with a history does not report that other requests need the leader's
-        // tokens.
-        let has_cap = || self.view.load().settings.frequency.is_set();
-        if taken == Err(TakeRefused::NoAllowance) && has_cap() && self.can_get_allowance(query.moment()) {
-            self.wait_for_allowance();
-        }
-        Some(taken)
     }
 
     pub(super) fn try_take(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
@@ -402,7 +309,7 @@ impl Cell {
             Some(decided @ (Ok(_) | Err(TakeRefused::FrequencyCap))) => decided,
             _ if self.follower().expects_token(query, settings) => {
                 self.follower().note_missing_token();
-                Err(TakeRefused::AtLeader)
+                Err(TakeRefused::NoAllowance)
             }
             _ => Err(TakeRefused::NoAllowance),
         }
@@ -415,7 +322,7 @@ impl Cell {
         let block = self.tokens().borrow_block();
         let block = block.as_ref().ok_or(TakeRefused::NoAllowance)?;
         // An offer has promised the current price, and the allowance may have been granted at another one.
-        let has_other_price = query.intent == Intent::Offers && block.price_micros != settings.price_micros;
+        let has_other_price = block.price_micros != settings.price_micros;
         if has_other_price || block.number < settings.recalled_below {
             self.tokens().give_back();
             return Err(TakeRefused::NoAllowance);

@@ -82,7 +82,7 @@ impl CellSettings {
         if !self.markets.is_empty() && self.markets.binary_search(&served_as(market)).is_err() {
             return Some(OffTarget::Market(market));
         }
-        let is_targeted = self.surfaces.iter().any(|targeted| token::is_same_surface(*targeted, surface));
+        let is_targeted = self.surfaces.contains(&surface);
         (!self.surfaces.is_empty() && !is_targeted).then_some(OffTarget::Surface)
     }
 

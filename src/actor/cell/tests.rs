@@ -10,7 +10,6 @@ use andante_campaign::{
     explain::LostReason,
     pacing::StepInput,
     proto::{self, Holder},
-    score::Intent,
     token,
 };
 use andante_cluster::ShardId;

@@ -14,7 +14,6 @@ pub struct Traffic {
     out_of_reach: AtomicU64,
     value_sum_bits: AtomicU64,
     price_sum_micros: AtomicU64,
-    previews: AtomicU64,
     offered: AtomicU64,
     claimed: AtomicU64,
     throttled: AtomicU64,
@@ -23,7 +22,7 @@ pub struct Traffic {
     floor_due_bits: AtomicU64,
     spared: AtomicU64,
     displaced: AtomicU64,
-    /// The offers and slots that were won with the current throttle. A step does not reset this.
+    /// The offers that were won with the current throttle. A step does not reset this.
     wins: AtomicU64,
     lost: [AtomicU64; LostReason::COUNTED],
     /// Value per micro of the latest opportunities, as the bits of a float.
@@ -42,7 +41,7 @@ fn add_f64(bits: &AtomicU64, x: f64) {
 }
 
 impl Traffic {
-    /// Counts an opportunity: a candidate on target, at or above the relevance floor, in a request for offers or slots.
+    /// Counts an opportunity: a candidate on target, at or above the relevance floor.
     /// Returns how many there are since the previous step, and how many of those were within reach. If it `is_closed`, as
     /// for a track that is held back, it is sampled with a value of 0, so that the pacer does not plan to buy it.
     pub(crate) fn opportunity(&self, value: f64, is_closed: bool, price_micros: u64) -> [u64; 2] {
@@ -61,14 +60,6 @@ impl Traffic {
         self.price_sum_micros.fetch_add(u64::from(weight) * price_micros, Ordering::Relaxed);
         self.out_of_reach.fetch_add(weight.into(), Ordering::Relaxed);
         self.opportunities.fetch_add(weight.into(), Ordering::Relaxed)
-    }
-
-    /// Counts a candidate of a preview that would have been an opportunity. The samples of opportunities take priority.
-    pub(crate) fn preview(&self, value: f64, price_micros: u64) {
-        let before = self.previews.fetch_add(1, Ordering::Relaxed);
-        if self.opportunities() == 0 {
-            self.sample(before, value, price_micros);
-        }
     }
 
     fn sample(&self, position: u64, value: f64, price_micros: u64) {
@@ -131,7 +122,7 @@ impl Traffic {
 
     /// Brings the counters into the processor's cache.
     pub(super) fn preload(&self) {
-        let lost = self.lost[LostReason::NoSlot as usize].load(Ordering::Relaxed);
+        let lost = self.lost[LostReason::PromotedShare as usize].load(Ordering::Relaxed);
         std::hint::black_box((self.opportunities(), lost, self.ratios[0].load(Ordering::Relaxed)));
     }
 
@@ -176,7 +167,6 @@ impl Traffic {
             value_sum: f64::from_bits(take(&self.value_sum_bits)),
             ratios: self.ratios.each_ref().map(|ratio| f32::from_bits(ratio.load(Ordering::Relaxed))),
             price_sum_micros: take(&self.price_sum_micros) as f64,
-            previews: take(&self.previews),
             offered: take(&self.offered),
             claimed: take(&self.claimed),
             throttled: take(&self.throttled),
@@ -202,10 +192,10 @@ mod tests {
         traffic.opportunity_out_of_reach(4, 0.5, 2);
         assert_eq!(traffic.opportunity(0.25, true, 2), [6, 2]);
         traffic.taken(7);
-        traffic.lost(LostReason::NoSlot);
+        traffic.lost(LostReason::PromotedShare);
         let counts = traffic.drain();
         assert_eq!((counts.opportunities, counts.value_sum, counts.price_sum_micros), (6, 3.75, 12.0));
-        assert_eq!((counts.takes, counts.taken_micros, counts.lost[LostReason::NoSlot]), (1, 7, 1));
+        assert_eq!((counts.takes, counts.taken_micros, counts.lost[LostReason::PromotedShare]), (1, 7, 1));
         assert_eq!(counts.samples(), [0.75, 0.0]);
         assert_eq!(StepInput { ratios: [0.0; SAMPLES], ..traffic.drain() }, StepInput::default());
     }

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use andante_base::{clock::NodeClock, feature, metrics::Metrics, surface_list::CachedNames, work::Workload};
+use andante_base::{clock::NodeClock, commands, metrics::Metrics, surface_list::CachedNames, work::Workload};
 use andante_campaign::proto;
 use andante_cluster::{
     NodeId, ShardId,
@@ -239,7 +239,7 @@ async fn settle_all(target: &Target, mut batch: Batch) {
         let mut outcomes = batch.outcomes();
         local.usual_skips().stamp(&mut outcomes);
         let directory = host.directory().borrow().clone();
-        let settle = feature::settle(feature::level(&directory), outcomes, clock.now_ms(), &surfaces.get(&directory));
+        let settle = commands::settle(outcomes, clock.now_ms(), &surfaces.get(&directory));
         let kind = proto::command::Kind::Settle(settle);
         let command = proto::Command { kind: Some(kind) };
         let result = Box::pin(host.submit(shard, Bytes::from(command.encode_to_vec()), until)).await;

@@ -6,7 +6,6 @@ use andante_base::settings::{ClusterSettings, VersionedSettings};
 use andante_campaign::{
     controller::schedule::Moment,
     proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, SetShardTime, Settle, Shrink, Spec, command},
-    score::Intent,
     token::campaign_key,
 };
 use andante_cluster::{
@@ -63,7 +62,7 @@ impl Stage {
     }
 
     async fn start_with(cluster_settings: SettingsInForce) -> Self {
-        Self::start_at(feature::HOLDERS, Settings::default(), cluster_settings).await
+        Self::start_at(feature::FEATURE_LEVEL, Settings::default(), cluster_settings).await
     }
 
     async fn start_at(feature_level: u32, settings: Settings, cluster_settings: SettingsInForce) -> Self {
@@ -305,26 +304,24 @@ async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed
 async fn a_grant_that_races_with_a_correction_of_shard_time_lives_no_longer_than_the_setting() {
     const LIFE_MAX_MS: u64 = 5_000;
     const AHEAD_MS: u64 = 20_000;
-    // The older level shows that the race happens.
-    for (level, is_limited) in [(feature::LIMITED_LIVES - 1, false), (feature::LIMITED_LIVES, true)] {
-        let settings = Settings { allowance_life_max_ms: LIFE_MAX_MS, ..Settings::default() };
-        let stage = Stage::start_at(level, settings, SettingsInForce::fixed(ClusterSettings::default())).await;
-        let key = stage.campaign("a1", true).await;
-        let now_ms = stage.clock.now_ms();
-        stage.apply(command::Kind::SetShardTime(SetShardTime { now_ms: now_ms + AHEAD_MS })).await;
-        let sync_time = Duration::from_millis(150);
-        stage.stores.set_sync_time(sync_time, sync_time, Arc::new(SeededRng));
+    let settings = Settings { allowance_life_max_ms: LIFE_MAX_MS, ..Settings::default() };
+    let stage =
+        Stage::start_at(feature::FEATURE_LEVEL, settings, SettingsInForce::fixed(ClusterSettings::default())).await;
+    let key = stage.campaign("a1", true).await;
+    let now_ms = stage.clock.now_ms();
+    stage.apply(command::Kind::SetShardTime(SetShardTime { now_ms: now_ms + AHEAD_MS })).await;
+    let sync_time = Duration::from_millis(150);
+    stage.stores.set_sync_time(sync_time, sync_time, Arc::new(SeededRng));
 
-        // The new leader dates its grant while the correction waits for the disk.
-        tokio::join!(biased; stage.apply(command::Kind::SetShardTime(SetShardTime { now_ms })), stage.lead(1));
-        let life_ms = || {
-            let book = stage.shard.book();
-            let allowance = book.campaign(key)?.open.get(&2)?;
-            Some(allowance.issue_until_ms - allowance.granted_ms)
-        };
-        stage.until("the grant is applied", || life_ms().is_some()).await;
-        assert_eq!(life_ms() <= Some(LIFE_MAX_MS), is_limited, "level {level}: {:?} ms", life_ms());
-    }
+    // The new leader dates its grant while the correction waits for the disk.
+    tokio::join!(biased; stage.apply(command::Kind::SetShardTime(SetShardTime { now_ms })), stage.lead(1));
+    let life_ms = || {
+        let book = stage.shard.book();
+        let allowance = book.campaign(key)?.open.get(&2)?;
+        Some(allowance.issue_until_ms - allowance.granted_ms)
+    };
+    stage.until("the grant is applied", || life_ms().is_some()).await;
+    assert_eq!(life_ms(), Some(LIFE_MAX_MS));
 }
 
 #[tokio::test(start_paused = true)]

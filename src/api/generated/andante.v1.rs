@@ -39,8 +39,8 @@ pub struct CreateTokenRequest {
     /// How long the token is valid, in milliseconds. The minimum is one minute. 0 means until it is revoked.
     #[prost(uint64, tag = "3")]
     pub ttl_ms: u64,
-    /// Binds the token to the campaigns of up to 200 owners. Such a token can only have the roles `campaign` and `reader`,
-    /// and it cannot see the cluster's status. This needs feature level 4.
+    /// Binds the token to the campaigns of up to 200 owners. Such a token can only have the roles `campaign` and `reader`, and
+    /// it cannot see the cluster's status.
     #[prost(string, repeated, tag = "4")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Lets the token cover the campaigns of all owners. The roles `campaign` and `reader` need either this or `owners`,
@@ -60,7 +60,7 @@ pub struct CreateTokenResponse {
     #[prost(message, optional, tag = "2")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub access_token: ::core::option::Option<AccessToken>,
-    /// What the operator should know, such as that an owner of the token has no terms.
+    /// What the operator should know, such as that an owner of the token has no credit yet.
     #[prost(string, repeated, tag = "3")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -172,8 +172,8 @@ pub struct ReplaceAuthorityResponse {
 /// The request of RotateTokenKeys.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateTokenKeysRequest {
-    /// Drops all earlier keys and signs with the new one at once. Use it if a key has leaked. No token or quote that was
-    /// issued before the call can be used any more, so those plays are not billed. This needs feature level 4.
+    /// Drops all earlier keys and signs with the new one at once. Use it if a key has leaked. No token or quote that was issued
+    /// before the call can be used any more, so those plays are not billed.
     #[prost(bool, tag = "1")]
     pub drop_old: bool,
 }
@@ -217,23 +217,15 @@ pub enum Role {
     Operator = 4,
     /// Allows reading and watching campaigns, their changes and their reports.
     ///
-    /// The role `campaign` includes it. It needs feature level 4.
+    /// The role `campaign` includes it.
     Reader = 5,
     /// Allows reading the feed and the decision log of all campaigns, and managing the feed's readers.
-    ///
-    /// It needs feature level 4.
     Feed = 6,
     /// Allows reversing billed plays.
-    ///
-    /// It needs feature level 4.
     Reversal = 7,
     /// Allows looking up the hashes under which listeners appear in the feed and the decision log.
-    ///
-    /// It needs feature level 5.
     Privacy = 8,
     /// Allows all that `campaign` does, and managing owners with their terms, accounts and access tokens.
-    ///
-    /// It needs feature level 6.
     Seller = 9,
 }
 impl Role {
@@ -577,8 +569,8 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("andante.v1.AccessService", "GetAuthority"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Takes the replacement of the cluster's certificate authority one step further, or only reports its progress. The
-        /// call does not wait for the nodes. Repeat it until `done` is true. Steps need feature level 5.
+        /// Takes the replacement of the cluster's certificate authority one step further, or only reports its progress. The call
+        /// does not wait for the nodes. Repeat it until `done` is true.
         ///
         /// Safe to repeat.
         pub async fn replace_authority(
@@ -702,8 +694,8 @@ pub mod access_service_server {
             tonic::Response<super::GetAuthorityResponse>,
             tonic::Status,
         >;
-        /// Takes the replacement of the cluster's certificate authority one step further, or only reports its progress. The
-        /// call does not wait for the nodes. Repeat it until `done` is true. Steps need feature level 5.
+        /// Takes the replacement of the cluster's certificate authority one step further, or only reports its progress. The call
+        /// does not wait for the nodes. Repeat it until `done` is true.
         ///
         /// Safe to repeat.
         async fn replace_authority(
@@ -1519,8 +1511,8 @@ pub struct GetReportRequest {
     /// `2027-03-01..2027-03-15` with both ends included. Each campaign counts the days in its own time zone. Empty means
     /// all time.
     ///
-    /// A period cannot be combined with HOUR, SURFACE, MARKET or ARM. With TRACK, ARTIST or `audience`, it needs feature
-    /// level 5 and must consist of whole months, or of whole weeks among the last six.
+    /// A period cannot be combined with HOUR, SURFACE, MARKET or ARM. With TRACK, ARTIST or `audience`, it must consist of
+    /// whole months, or of whole weeks among the last six.
     #[prost(string, tag = "2")]
     pub period: ::prost::alloc::string::String,
     /// The IANA time zone that decides which date a word such as `yesterday` means. Empty means UTC.
@@ -1532,11 +1524,11 @@ pub struct GetReportRequest {
     /// If set, only the campaigns that have or had this name are included.
     #[prost(string, tag = "5")]
     pub campaign: ::prost::alloc::string::String,
-    /// If set, only campaigns with this label are included, and no adjustments. Write it as `key` or `key=value`. A
-    /// campaign's latest labels count, also after its deletion. It needs feature level 5.
+    /// If set, only campaigns with this label are included, and no adjustments. Write it as `key` or `key=value`. A campaign's
+    /// latest labels count, also after its deletion.
     #[prost(string, tag = "6")]
     pub label: ::prost::alloc::string::String,
-    /// Whether to estimate the audience. It cannot be combined with HOUR, and it needs feature level 5.
+    /// Whether to estimate the audience. It cannot be combined with HOUR.
     #[prost(bool, tag = "7")]
     pub audience: bool,
 }
@@ -1592,7 +1584,7 @@ pub struct ReportSummary {
     /// name.
     #[prost(int64, optional, tag = "10")]
     pub due_minor_units: ::core::option::Option<i64>,
-    /// The label that the report is limited to. An older node ignores the request's label, and leaves this empty.
+    /// The label that the report is limited to.
     #[prost(string, tag = "11")]
     pub label: ::prost::alloc::string::String,
     /// The audience of all rows together, if the request asked for it. A listener who is in several rows counts once.
@@ -1725,7 +1717,7 @@ pub struct ReportFigures {
     /// The number of late plays that could not bill, because no money was free.
     #[prost(uint64, tag = "15")]
     pub unfunded: u64,
-    /// How often a paid campaign's offer or slot has displaced an opted-in track from a slate. The count lags by up to a
+    /// How often a paid campaign's offer or placement has displaced an opted-in track from a slate. The count lags by up to a
     /// quarter of an hour. It is 0 by track, artist, surface, market and arm.
     #[prost(uint64, tag = "16")]
     pub displaced: u64,
@@ -1790,7 +1782,7 @@ pub enum ReportDimension {
     Arm = 8,
     /// The artist of the promoted track, over the whole flight or in whole months or weeks.
     ///
-    /// The artist comes from the track register, or else from the opt-in. It needs feature level 5.
+    /// The artist comes from the track register, or else from the opt-in.
     Artist = 9,
 }
 impl ReportDimension {
@@ -1971,32 +1963,32 @@ pub struct CampaignSpec {
     pub expected_billable_share: f64,
     /// A relevance floor that fits every scale, from 0 to 100. The campaign does not promote a candidate whose relevance is
     /// below this multiple of the typical relevance of the request's surface and model. At 1, about the better half of all
-    /// candidates passes. A candidate must pass both floors. A value above 0 needs feature level 4.
+    /// candidates passes. A candidate must pass both floors.
     #[prost(double, tag = "19")]
     pub relative_floor: f64,
-    /// The most money that the placements of one day may cost, in micros. 0 means no cap. Pacing spreads the cap over the
-    /// day. If you lower it below the day's spend, delivery stops until the next day. A cap needs feature level 4.
+    /// The most money that the placements of one day may cost, in micros. 0 means no cap. Pacing spreads the cap over the day.
+    /// If you lower it below the day's spend, delivery stops until the next day.
     #[prost(uint64, tag = "20")]
     pub daily_cap_micros: u64,
-    /// The time zone of the campaign's days, for its daily cap and for reports. It is an IANA name such as
-    /// `Europe/Stockholm`. Empty means UTC. A change leaves past days as they are. A time zone needs feature level 4.
+    /// The time zone of the campaign's days, for its daily cap and for reports. It is an IANA name such as `Europe/Stockholm`.
+    /// Empty means UTC. A change leaves past days as they are.
     #[prost(string, tag = "21")]
     pub time_zone: ::prost::alloc::string::String,
-    /// The number of plays to deliver, instead of a budget and a price. Such a campaign bills no money, so all its amounts
-    /// in micros are 0, and it loses a track to any campaign that pays more than 1 micro. A campaign cannot change between
-    /// money and plays. A goal needs feature level 4.
+    /// The number of plays to deliver, instead of a budget and a price. Such a campaign bills no money, so all its amounts in
+    /// micros are 0, and it loses a track to any campaign that pays more than 1 micro. A campaign cannot change between money
+    /// and plays.
     #[prost(uint64, tag = "22")]
     pub goal_plays: u64,
     /// The daily cap of a campaign with `goal_plays`. 0 means no cap.
     #[prost(uint64, tag = "23")]
     pub daily_cap_plays: u64,
-    /// A name for people, such as `Spring Single`, of up to 300 bytes. It needs feature level 4.
+    /// A name for people, such as `Spring Single`, of up to 300 bytes.
     #[prost(string, tag = "24")]
     pub display_name: ::prost::alloc::string::String,
     /// How long after its hold time a token can still bill, in milliseconds, up to 3,024,000,000 (35 days). A late outcome
-    /// bills only if the budget and the daily cap of the token's day have money left. Billed plays can be reversed for
-    /// the same time. A token keeps the window that applied when it was issued. 0 means no window, and an unset field
-    /// means the cluster's `late_window_ms`. A window needs feature level 4.
+    /// bills only if the budget and the daily cap of the token's day have money left. Billed plays can be reversed for the same
+    /// time. A token keeps the window that applied when it was issued. 0 means no window, and an unset field means the
+    /// cluster's `late_window_ms`.
     #[prost(uint64, optional, tag = "25")]
     pub late_window_ms: ::core::option::Option<u64>,
 }
@@ -2051,7 +2043,7 @@ pub struct Campaign {
     /// When the campaign was removed, in UTC milliseconds. 0 means that it still exists.
     #[prost(uint64, tag = "10")]
     pub deleted_ms: u64,
-    /// The money that should have been billed by now, in micros. Nodes before feature level 4 leave it unset.
+    /// The money that should have been billed by now, in micros.
     #[prost(uint64, optional, tag = "11")]
     pub planned_micros: ::core::option::Option<u64>,
     /// The plays that a campaign with `goal_plays` should have delivered by now. `ledger.billed` counts the delivered
@@ -2071,8 +2063,7 @@ pub struct Campaign {
     #[prost(message, repeated, tag = "20")]
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub barred_tracks: ::prost::alloc::vec::Vec<BarredTrack>,
-    /// Why somebody should look at the campaign. It is not set if nobody needs to. Nodes before feature level 5 never set
-    /// it.
+    /// Why somebody should look at the campaign. It is not set if nobody needs to.
     #[prost(message, optional, tag = "21")]
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub attention: ::core::option::Option<Attention>,
@@ -2094,7 +2085,7 @@ pub struct Attention {
     /// One or two full sentences for people, without field names or commands.
     #[prost(string, tag = "2")]
     pub reason: ::prost::alloc::string::String,
-    /// What the owner can do about that reason. It may be empty, as it always is before version 0.7.
+    /// What the owner can do about that reason. It may be empty.
     #[prost(string, tag = "3")]
     pub advice: ::prost::alloc::string::String,
 }
@@ -2236,15 +2227,14 @@ pub struct ListCampaignsRequest {
     /// If set, only campaigns in this state are listed.
     #[prost(enumeration = "CampaignState", tag = "5")]
     pub state: i32,
-    /// If set, only campaigns that contain this track are listed. This filter needs feature level 4.
+    /// If set, only campaigns that contain this track are listed.
     #[prost(string, tag = "6")]
     pub track_id: ::prost::alloc::string::String,
-    /// If set, only campaigns whose name, display name or owner contains this text are listed. Case and accents do not
-    /// matter. The text may have up to 300 bytes. This filter needs feature level 4.
+    /// If set, only campaigns whose name, display name or owner contains this text are listed. Case and accents do not matter.
+    /// The text may have up to 300 bytes.
     #[prost(string, tag = "7")]
     pub search: ::prost::alloc::string::String,
     /// If set, only campaigns in this phase are listed. A page may then be short or empty although more pages follow.
-    /// Programs below feature level 4 ignore this field.
     #[prost(enumeration = "CampaignPhase", tag = "8")]
     pub phase: i32,
     /// The order of the list. The default is NAME, which is also used if the cluster's feature level lacks the order.
@@ -2257,14 +2247,14 @@ pub struct ListCampaignsRequest {
     /// If true, the campaigns that carry opt-ins are listed too.
     #[prost(bool, tag = "11")]
     pub with_opt_ins: bool,
-    /// If true, only campaigns that need attention are listed. This filter needs feature level 5.
+    /// If true, only campaigns that need attention are listed.
     #[prost(bool, tag = "12")]
     pub needs_attention: bool,
-    /// If true, the highest values come first. It is ignored below feature level 5.
+    /// If true, the highest values come first.
     #[prost(bool, tag = "13")]
     pub descending: bool,
-    /// If true, the response has `totals`. The page then costs time in proportion to the campaigns that the filters must
-    /// look at. It is ignored below feature level 5.
+    /// If true, the response has `totals`. The page then costs time in proportion to the campaigns that the filters must look
+    /// at.
     #[prost(bool, tag = "14")]
     pub with_totals: bool,
 }
@@ -2277,7 +2267,7 @@ pub struct ListCampaignsResponse {
     /// The token for the next page. It is empty on the last page.
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
-    /// The order that was used. Programs below feature level 4 leave it unset, and sort by name.
+    /// The order that was used.
     #[prost(enumeration = "CampaignOrder", tag = "3")]
     pub order: i32,
     /// The number of campaigns on all pages together. A list by name has it only with `with_totals` or `descending`.
@@ -2286,7 +2276,7 @@ pub struct ListCampaignsResponse {
     /// The shards whose campaigns are missing from this page and from `total`. See `allow_missing_shards`.
     #[prost(uint32, repeated, tag = "5")]
     pub missing_shards: ::prost::alloc::vec::Vec<u32>,
-    /// The sums over the campaigns of all pages, if the request asked for them and the cluster uses feature level 5.
+    /// The sums over the campaigns of all pages, if the request asked for them.
     #[prost(message, optional, tag = "6")]
     pub totals: ::core::option::Option<ListTotals>,
     /// Whether the highest values come first.
@@ -2589,12 +2579,10 @@ pub struct ImportFailure {
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
     /// Why the record failed, for programs. It is one of the reasons that an error's `ErrorInfo` can have, such as
-    /// `INVALID_REQUEST`, or `ALREADY_EXISTS` for a campaign with other settings. Programs below feature level 5 leave it
-    /// empty.
+    /// `INVALID_REQUEST`, or `ALREADY_EXISTS` for a campaign with other settings.
     #[prost(string, tag = "4")]
     pub code: ::prost::alloc::string::String,
-    /// The fields that must be corrected, if the failure is about single fields. Programs below feature level 5 leave it
-    /// empty.
+    /// The fields that must be corrected, if the failure is about single fields.
     #[prost(message, repeated, tag = "5")]
     pub violations: ::prost::alloc::vec::Vec<InvalidField>,
 }
@@ -2661,7 +2649,6 @@ pub struct ExplainCampaignResponse {
     #[prost(double, optional, tag = "10")]
     pub floor_factor: ::core::option::Option<f64>,
     /// How far `projected_micros` can be trusted. Only a scheduled or running campaign with a budget or a goal has it.
-    /// Programs before feature level 5 never set it.
     #[prost(message, optional, tag = "11")]
     pub projection: ::core::option::Option<Projection>,
     /// Why the campaign did not deliver its budget. It is set only if the flight is over or the campaign was ended, and
@@ -3183,8 +3170,8 @@ impl AttentionKind {
         }
     }
 }
-/// The order of a list of campaigns. The lowest values come first, and ties are sorted by name. The orders after BEHIND
-/// cost as much time as it does, and need feature level 5.
+/// The order of a list of campaigns. The lowest values come first, and ties are sorted by name. The orders after BEHIND cost
+/// as much time as it does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CampaignOrder {
@@ -3311,8 +3298,6 @@ pub enum DeliveryCondition {
     Markets = 8,
     /// They come from the campaign's surfaces.
     Surfaces = 9,
-    /// They ask for offers or slots, and not only for previews. For an opt-in, they also give a slate length or a cutoff.
-    BillableRequests = 10,
     /// Enough candidates pass the relevance floors.
     RelevanceFloor = 11,
     /// Enough candidates are of tracks that are not held back.
@@ -3323,8 +3308,6 @@ pub enum DeliveryCondition {
     ListenerLimit = 14,
     /// The price is high enough against other campaigns with the same tracks.
     Price = 15,
-    /// The scores are high enough to win slots.
-    Slots = 16,
     /// The cluster's promoted share leaves enough room.
     PromotedShare = 17,
     /// Rankers claim enough offers.
@@ -3364,13 +3347,11 @@ impl DeliveryCondition {
             Self::TracksRequested => "DELIVERY_CONDITION_TRACKS_REQUESTED",
             Self::Markets => "DELIVERY_CONDITION_MARKETS",
             Self::Surfaces => "DELIVERY_CONDITION_SURFACES",
-            Self::BillableRequests => "DELIVERY_CONDITION_BILLABLE_REQUESTS",
             Self::RelevanceFloor => "DELIVERY_CONDITION_RELEVANCE_FLOOR",
             Self::TrackQuality => "DELIVERY_CONDITION_TRACK_QUALITY",
             Self::FrequencyCap => "DELIVERY_CONDITION_FREQUENCY_CAP",
             Self::ListenerLimit => "DELIVERY_CONDITION_LISTENER_LIMIT",
             Self::Price => "DELIVERY_CONDITION_PRICE",
-            Self::Slots => "DELIVERY_CONDITION_SLOTS",
             Self::PromotedShare => "DELIVERY_CONDITION_PROMOTED_SHARE",
             Self::OffersClaimed => "DELIVERY_CONDITION_OFFERS_CLAIMED",
             Self::OutcomesReported => "DELIVERY_CONDITION_OUTCOMES_REPORTED",
@@ -3396,13 +3377,11 @@ impl DeliveryCondition {
             "DELIVERY_CONDITION_TRACKS_REQUESTED" => Some(Self::TracksRequested),
             "DELIVERY_CONDITION_MARKETS" => Some(Self::Markets),
             "DELIVERY_CONDITION_SURFACES" => Some(Self::Surfaces),
-            "DELIVERY_CONDITION_BILLABLE_REQUESTS" => Some(Self::BillableRequests),
             "DELIVERY_CONDITION_RELEVANCE_FLOOR" => Some(Self::RelevanceFloor),
             "DELIVERY_CONDITION_TRACK_QUALITY" => Some(Self::TrackQuality),
             "DELIVERY_CONDITION_FREQUENCY_CAP" => Some(Self::FrequencyCap),
             "DELIVERY_CONDITION_LISTENER_LIMIT" => Some(Self::ListenerLimit),
             "DELIVERY_CONDITION_PRICE" => Some(Self::Price),
-            "DELIVERY_CONDITION_SLOTS" => Some(Self::Slots),
             "DELIVERY_CONDITION_PROMOTED_SHARE" => Some(Self::PromotedShare),
             "DELIVERY_CONDITION_OFFERS_CLAIMED" => Some(Self::OffersClaimed),
             "DELIVERY_CONDITION_OUTCOMES_REPORTED" => Some(Self::OutcomesReported),
@@ -3789,8 +3768,8 @@ pub mod campaign_service_client {
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
         /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
-        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
-        /// second for fresh figures. The cluster must use feature level 4 or later.
+        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a second
+        /// for fresh figures.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn explain_campaign(
@@ -3846,8 +3825,8 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "WatchPacing"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Returns who changed a campaign, when, and how. The list covers the latest ten campaigns of this name, including
-        /// deleted ones. The cluster must use feature level 4 or later.
+        /// Returns who changed a campaign, when, and how. The list covers the latest ten campaigns of this name, including deleted
+        /// ones.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn list_campaign_changes(
@@ -3876,8 +3855,8 @@ pub mod campaign_service_client {
                 );
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Returns spend, plan and outcomes, grouped as the request asks. Deleted campaigns are included. The rows come in
-        /// order, in one or more messages. The cluster must use feature level 4 or later.
+        /// Returns spend, plan and outcomes, grouped as the request asks. Deleted campaigns are included. The rows come in order,
+        /// in one or more messages.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn get_report(
@@ -3905,7 +3884,7 @@ pub mod campaign_service_client {
             self.inner.server_streaming(req, path, codec).await
         }
         /// Adds an amount to what an owner owes, or credits it. The adjustment belongs to the current day in UTC, so no final
-        /// statement changes. The cluster must use feature level 5 or later.
+        /// statement changes.
         ///
         /// Safe to repeat with the same `id`, for at least 400 days.
         pub async fn book_adjustment(
@@ -3932,8 +3911,8 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "BookAdjustment"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns
-        /// are included. The cluster must use feature level 4 or later.
+        /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns are
+        /// included.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn get_lift(
@@ -3960,9 +3939,8 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "GetLift"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
-        /// billed. A token that is bound to owners blocks the track only in their campaigns. The cluster must use feature level
-        /// 4 or later, and level 5 for the block of an owner.
+        /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be billed.
+        /// A token that is bound to owners blocks the track only in their campaigns.
         ///
         /// Safe to repeat. A repeated call replaces the reason.
         pub async fn block_track(
@@ -4167,8 +4145,8 @@ pub mod campaign_service_server {
             tonic::Status,
         >;
         /// Checks every condition for a campaign's delivery, names the first one that blocks it, and projects how much of the
-        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a
-        /// second for fresh figures. The cluster must use feature level 4 or later.
+        /// budget will be delivered. The response also has the learned quality of each track. The call may wait for up to a second
+        /// for fresh figures.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn explain_campaign(
@@ -4194,8 +4172,8 @@ pub mod campaign_service_server {
             tonic::Response<Self::WatchPacingStream>,
             tonic::Status,
         >;
-        /// Returns who changed a campaign, when, and how. The list covers the latest ten campaigns of this name, including
-        /// deleted ones. The cluster must use feature level 4 or later.
+        /// Returns who changed a campaign, when, and how. The list covers the latest ten campaigns of this name, including deleted
+        /// ones.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn list_campaign_changes(
@@ -4211,8 +4189,8 @@ pub mod campaign_service_server {
             >
             + std::marker::Send
             + 'static;
-        /// Returns spend, plan and outcomes, grouped as the request asks. Deleted campaigns are included. The rows come in
-        /// order, in one or more messages. The cluster must use feature level 4 or later.
+        /// Returns spend, plan and outcomes, grouped as the request asks. Deleted campaigns are included. The rows come in order,
+        /// in one or more messages.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn get_report(
@@ -4220,7 +4198,7 @@ pub mod campaign_service_server {
             request: tonic::Request<super::GetReportRequest>,
         ) -> std::result::Result<tonic::Response<Self::GetReportStream>, tonic::Status>;
         /// Adds an amount to what an owner owes, or credits it. The adjustment belongs to the current day in UTC, so no final
-        /// statement changes. The cluster must use feature level 5 or later.
+        /// statement changes.
         ///
         /// Safe to repeat with the same `id`, for at least 400 days.
         async fn book_adjustment(
@@ -4230,17 +4208,16 @@ pub mod campaign_service_server {
             tonic::Response<super::BookAdjustmentResponse>,
             tonic::Status,
         >;
-        /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns
-        /// are included. The cluster must use feature level 4 or later.
+        /// Estimates how many streams the promotion has added, by comparing promoted with held-out listeners. Deleted campaigns are
+        /// included.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn get_lift(
             &self,
             request: tonic::Request<super::GetLiftRequest>,
         ) -> std::result::Result<tonic::Response<super::GetLiftResponse>, tonic::Status>;
-        /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be
-        /// billed. A token that is bound to owners blocks the track only in their campaigns. The cluster must use feature level
-        /// 4 or later, and level 5 for the block of an owner.
+        /// Stops the promotion of a track in all present and future campaigns. Tokens that were already issued can still be billed.
+        /// A token that is bound to owners blocks the track only in their campaigns.
         ///
         /// Safe to repeat. A repeated call replaces the reason.
         async fn block_track(
@@ -5311,7 +5288,7 @@ pub struct OperationSpec {
     /// For REPLICATE, the new number of replicas, which is 3 or 5.
     #[prost(uint32, tag = "11")]
     pub replication_factor: u32,
-    /// For DRAIN and DECOMMISSION, further nodes that are emptied in the same plan. It needs feature level 7.
+    /// For DRAIN and DECOMMISSION, further nodes that are emptied in the same plan.
     #[prost(uint64, repeated, tag = "12")]
     pub other_node_ids: ::prost::alloc::vec::Vec<u64>,
 }
@@ -5601,11 +5578,10 @@ pub enum OperationKind {
     Cordon = 8,
     /// Lets a cordoned node get new replicas again, and ends its maintenance.
     Uncordon = 9,
-    /// Puts a node into maintenance until it is uncordoned. The node keeps its replicas, but leads nothing and gets no new ones.
-    /// Needs feature level 4.
+    /// Puts a node into maintenance until it is uncordoned. The node keeps its replicas, but leads nothing and gets no new
+    /// ones.
     Maintain = 10,
-    /// Changes the number of replicas of every shard. If it is cancelled or fails, the former number applies again. Needs
-    /// feature level 4.
+    /// Changes the number of replicas of every shard. If it is cancelled or fails, the former number applies again.
     Replicate = 11,
 }
 impl OperationKind {
@@ -5816,7 +5792,7 @@ pub struct GetClusterStatusResponse {
     /// the cluster. Empty unless the caller has the operator role.
     #[prost(message, repeated, tag = "11")]
     pub backups: ::prost::alloc::vec::Vec<BackupStatus>,
-    /// When the status was collected, in UTC milliseconds. 0 if the answering node runs a program below feature level 4.
+    /// When the status was collected, in UTC milliseconds.
     #[prost(uint64, tag = "12")]
     pub collected_ms: u64,
     /// The listener cost of each surface that has had requests with `slate_length` or `cutoff` in the last minutes.
@@ -5825,15 +5801,14 @@ pub struct GetClusterStatusResponse {
     /// What the loss of each zone would stop, in the order of the zones' names. Empty if the nodes have no zones.
     #[prost(message, repeated, tag = "14")]
     pub zones: ::prost::alloc::vec::Vec<ZoneStatus>,
-    /// The budgets of all scheduled and running campaigns, in micros. It lacks the shards whose leader did not answer or runs
-    /// a program below feature level 7.
+    /// The budgets of all scheduled and running campaigns, in micros. It lacks the shards whose leader did not answer.
     #[prost(uint64, tag = "16")]
     pub booked_micros: u64,
     /// The part of those budgets that is projected to stay unspent, in micros. Both figures may be a few minutes old.
     #[prost(uint64, tag = "17")]
     pub unspent_micros: u64,
     /// The funnel of each surface that has had traffic in the last ten minutes, in the order of the surfaces' names. It lacks
-    /// the traffic of nodes that did not answer or run a program below feature level 8.
+    /// the traffic of nodes that did not answer.
     #[prost(message, repeated, tag = "18")]
     pub funnels: ::prost::alloc::vec::Vec<Funnel>,
 }
@@ -5909,9 +5884,6 @@ pub struct SurfaceCost {
     /// The share of these slates' unprotected tracks that promotion has displaced.
     #[prost(double, tag = "8")]
     pub displaced_share: f64,
-    /// The share of the surface's recent requests that do not say where their slate ends. Their cost is not measured.
-    #[prost(double, tag = "9")]
-    pub unmeasured_share: f64,
     /// If the requests name several ranking models, the listener cost of each. The limits apply to each model by itself.
     #[prost(btree_map = "string, double", tag = "10")]
     pub model_costs: ::prost::alloc::collections::BTreeMap<
@@ -5954,7 +5926,6 @@ pub struct Remark {
     #[prost(string, tag = "2")]
     pub command: ::prost::alloc::string::String,
     /// What kind of finding it is, such as `token_expires`. The gauge `andante_status_findings` counts the findings by kind.
-    /// Programs before version 0.7 leave it empty.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
 }
@@ -6008,15 +5979,14 @@ pub struct NodeStatus {
     /// The CPU time that the node's process has used since it started, in microseconds. 0 means unknown.
     #[prost(uint64, tag = "13")]
     pub cpu_micros: u64,
-    /// How the node reaches each other node. Empty if the node did not answer or runs a program below feature level 4.
+    /// How the node reaches each other node. Empty if the node did not answer.
     #[prost(message, repeated, tag = "14")]
     pub links: ::prost::alloc::vec::Vec<Link>,
-    /// The node's recent Score, Claim and Report calls. Empty if the node did not answer or runs a program below feature
-    /// level 4.
+    /// The node's recent Score, Claim and Report calls. Empty if the node did not answer.
     #[prost(message, repeated, tag = "15")]
     pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
-    /// The Score calls per second that clients have sent to this node in about the last ten seconds. This work does not
-    /// move with a shard. Not set if the node did not answer or runs a program below feature level 5.
+    /// The Score calls per second that clients have sent to this node in about the last ten seconds. This work does not move
+    /// with a shard. Not set if the node did not answer.
     #[prost(uint64, optional, tag = "16")]
     pub scores_per_second: ::core::option::Option<u64>,
     /// True if the node only serves requests. It holds no shard, does not vote, reports no links, and does not count for the
@@ -6197,26 +6167,24 @@ pub struct ClusterSettings {
     /// 604,800,000 (a week). 0 means never. A change also applies to nodes that are already down.
     #[prost(uint64, tag = "4")]
     pub heal_after_ms: u64,
-    /// The largest share of a slate that may be promoted, above 0 and at most 1. If a request does not give the size of its
-    /// slate, the share applies to its candidates. Changing it needs feature level 4. In an update, not set means 1.
+    /// The largest share of a slate that may be promoted, above 0 and at most 1. In an update, not set means 1.
     #[prost(double, optional, tag = "5")]
     pub promoted_share: ::core::option::Option<f64>,
     /// A track is held back if its share of skips exceeds the usual share on its surfaces by more than this, above 0 and at
-    /// most 1. At 1 no track is held back. Changing it needs feature level 4. In an update, not set means 0.3.
+    /// most 1. At 1 no track is held back. In an update, not set means 0.3.
     #[prost(double, optional, tag = "6")]
     pub skip_margin: ::core::option::Option<f64>,
     /// The currency of all amounts, as an ISO 4217 code such as `EUR`. It is empty until an operator names it. A change
-    /// converts no amount, so once money has been billed, a named currency can be changed only with `corrects_currency`. A
-    /// change needs feature level 4.
+    /// converts no amount, so once money has been billed, a named currency can be changed only with `corrects_currency`.
     #[prost(string, tag = "7")]
     pub currency: ::prost::alloc::string::String,
-    /// The late window of campaigns that do not set their own, in milliseconds, up to 3,024,000,000 (35 days). A new
-    /// cluster has 7 days. A change does not affect existing campaigns. A value above 0 needs feature level 4.
+    /// The late window of campaigns that do not set their own, in milliseconds, up to 3,024,000,000 (35 days). A new cluster
+    /// has 7 days. A change does not affect existing campaigns.
     #[prost(uint64, tag = "8")]
     pub late_window_ms: u64,
     /// The highest listener cost of each surface, above 0 and at most 1, or 0 for no limit. Listener cost is the share of a
     /// slate's summed relevance that promotion gives up, averaged over slates. The limit applies to requests with
-    /// `slate_length` or `cutoff`. A new cluster has 0.01. This setting and the following ones need feature level 5.
+    /// `slate_length` or `cutoff`. A new cluster has 0.01.
     #[prost(double, tag = "9")]
     pub listener_cost_limit: f64,
     /// Limits for up to 1,024 surfaces, which replace `listener_cost_limit` there. Each is above 0 and at most 1.
@@ -6557,9 +6525,6 @@ pub mod cluster_service_client {
         /// before it answers. The other nodes usually follow within a second, without a restart. No change can overspend a
         /// budget or bill a token twice.
         ///
-        /// The call fails with UNSUPPORTED while the cluster's feature level is below 2, because older nodes use their own
-        /// configuration.
-        ///
         /// Safe to repeat. A change that is already in effect succeeds with any etag.
         pub async fn update_cluster_settings(
             &mut self,
@@ -6845,9 +6810,6 @@ pub mod cluster_service_server {
         /// Changes the settings that the mask names. Either all of them change or none does. The answering node applies them
         /// before it answers. The other nodes usually follow within a second, without a restart. No change can overspend a
         /// budget or bill a token twice.
-        ///
-        /// The call fails with UNSUPPORTED while the cluster's feature level is below 2, because older nodes use their own
-        /// configuration.
         ///
         /// Safe to repeat. A change that is already in effect succeeds with any etag.
         async fn update_cluster_settings(
@@ -7715,7 +7677,7 @@ pub struct RestoreCampaignsRequest {
     /// Campaigns as ReadShard returned them. A batch may have at most 4 MiB, unless it holds only one campaign.
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    /// Final ledgers as ReadShard returned them. They count towards the size of the batch, and need feature level 4.
+    /// Final ledgers as ReadShard returned them. They count towards the size of the batch.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub final_ledgers: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
@@ -7864,8 +7826,7 @@ pub mod backup_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Returns the part of a backup that describes the whole cluster. Andante's programs of feature level 3 or lower would
-        /// save too little, so a cluster of a higher level refuses their user agent, which begins with `tonic/`.
+        /// Returns the part of a backup that describes the whole cluster.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn describe_cluster(
@@ -8079,8 +8040,7 @@ pub mod backup_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with BackupServiceServer.
     #[async_trait]
     pub trait BackupService: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns the part of a backup that describes the whole cluster. Andante's programs of feature level 3 or lower would
-        /// save too little, so a cluster of a higher level refuses their user agent, which begins with `tonic/`.
+        /// Returns the part of a backup that describes the whole cluster.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn describe_cluster(
@@ -8663,12 +8623,10 @@ pub struct BuildSlateRequest {
     /// Says that the first `slate_length` candidates are your slate, in order. Promotion then changes only the positions of
     /// the tracks that it displaces, which are the least relevant ones. A further candidate is not promoted if it is within
     /// the first `slate_length` or `organic_depth` by relevance. Send only candidates that you accept in any free position.
-    ///
-    /// Nodes before 0.8.0 ignore this field and sort the slate, so check `kept_own_slate` in the response.
     #[prost(bool, tag = "18")]
     pub own_slate: bool,
     /// The tracks of your own slate that must stay, such as the seed of a radio. They count in no listener cost. One with
-    /// the relevance NaN ranks above all candidates.
+    /// the relevance NaN ranks above all candidates. An id that is not in your slate is ignored.
     #[prost(string, repeated, tag = "19")]
     pub pinned_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -8677,7 +8635,7 @@ pub struct BuildSlateRequest {
 /// `hold_out_share`. Keep at least the latest 2,000. The two lists have one entry for each promotion, in any order.
 ///
 /// Requests with a history and requests without one do not count each other's placements. Concurrent requests for one
-/// listener may each give up to the cap. The cluster must use feature level 8 or later, and otherwise ignores the history.
+/// listener may each give up to the cap.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Deserialize),
@@ -8712,8 +8670,8 @@ pub struct BuildSlateResponse {
     #[prost(message, repeated, tag = "3")]
     pub held_out: ::prost::alloc::vec::Vec<Placement>,
     /// The share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %. A promoted track that is more
-    /// relevant than the one that it displaced costs nothing. Pinned tracks are left out of the sum. So are tracks that
-    /// are more than 20 times as relevant as all others, if they are at most half of the slate or have at least 1,000.
+    /// relevant than the one that it displaced costs nothing. Pinned tracks are left out of the sum. In a sorted slate, so
+    /// are tracks that are more than 20 times as relevant as all others, if they are at most half of the slate.
     #[prost(double, tag = "4")]
     pub listener_cost: f64,
     /// Whether all relevant shards contributed to this response.
@@ -8794,24 +8752,18 @@ pub struct ScoreRequest {
     /// field or the packed lists `track_ids` and `relevances`.
     #[prost(message, repeated, tag = "5")]
     pub candidates: ::prost::alloc::vec::Vec<Candidate>,
-    /// The most placements that Andante should choose, up to the number of candidates. It must be 0 with `offers`.
+    /// Must be 0. To let Andante choose the placements, call BuildSlate.
     #[prost(uint32, tag = "6")]
     pub slots: u32,
-    /// An earlier expiry for this response's tokens, in milliseconds from now, from 1,000 to 3,600,000. 0 means each
-    /// campaign's own hold time. After `expires_ms`, a token is no longer guaranteed to be billable, but it still bills
-    /// while its allowance is open. Its money does not return sooner, and it never bills in a late window. Most callers
-    /// leave this unset. It must be 0 with `offers`, because Claim has its own `hold_ms`.
-    #[prost(uint64, tag = "7")]
-    pub hold_ms: u64,
     /// The optional name of the model that computed the relevances, up to 64 bytes. Relevances are compared only with
     /// others from the same surface and model.
     #[prost(string, tag = "8")]
     pub model: ::prost::alloc::string::String,
-    /// Requests offers. The cluster must use feature level 4 or later.
+    /// Required. It must be true.
     #[prost(bool, tag = "9")]
     pub offers: bool,
     /// The candidates' track ids as a packed list, 1 to 500 of them. Packed lists cost less to send and to answer than
-    /// `candidates`, and the response leaves out the candidates that no campaign promotes.
+    /// `candidates`.
     #[prost(string, repeated, tag = "10")]
     pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The relevance of each track in `track_ids`, in the same order. The values mean the same as in Candidate.
@@ -8824,20 +8776,13 @@ pub struct ScoreRequest {
     /// experiment. Tokens record the arm.
     #[prost(uint32, tag = "13")]
     pub arm: u32,
-    /// The number of tracks that you will play or show, or 0 if you do not say. The response then has at most the cluster's
-    /// `promoted_share` of this number as offers or placements, rounded down. With 0, that share applies to the candidates
-    /// and is rounded up. New programs should give `slate_length` instead.
-    #[prost(uint32, tag = "14")]
-    pub slate_size: u32,
-    /// Marks a preview whose relevances are made up. The node does not learn the scale of the surface and model from it, and
-    /// leaves it out of the decision log. It cannot be combined with `offers` or `slots`. Nodes before feature level 4
-    /// treat the request as an ordinary preview.
+    /// Marks a trial. The node learns and counts nothing from it, and its offers have no quotes, so they cannot be claimed.
     #[prost(bool, tag = "15")]
     pub dry_run: bool,
-    /// The number of tracks that you will play or show, up to 500, or 0 if you do not say. Andante then judges each
-    /// candidate against the track that it would displace. It promotes only tracks that would not be in the slate anyway,
-    /// protects the tracks of running campaigns, and holds the cluster's limit on listener cost. At most the cluster's
-    /// `promoted_share` of the slate is promoted. Nodes before feature level 5 ignore this field and the following ones.
+    /// Required. The number of tracks that you will play or show, from 1 to 500. Andante judges each candidate against the
+    /// track that it would displace. It promotes only tracks that would not be in the slate anyway, protects the tracks of
+    /// running campaigns, and holds the cluster's limit on listener cost. At most the cluster's `promoted_share` of the slate
+    /// is promoted.
     #[prost(uint32, tag = "16")]
     pub slate_length: u32,
     /// For a ranker with rules of its own, such as one track for each artist: the lowest relevance in the slate that it
@@ -8904,15 +8849,6 @@ pub struct Candidate {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScoreResponse {
-    /// One score for each entry of `candidates`, in the order of the request. A repeated track has the same score each
-    /// time. For packed lists, only the tracks with a score above 0 are listed, each once. For packed lists with `offers`,
-    /// this field is empty.
-    #[prost(message, repeated, tag = "1")]
-    pub scores: ::prost::alloc::vec::Vec<CandidateScore>,
-    /// The tracks to promote, with the highest score first. There are at most `slots` of them, and each track appears
-    /// once.
-    #[prost(message, repeated, tag = "2")]
-    pub placements: ::prost::alloc::vec::Vec<Placement>,
     /// Whether all relevant shards contributed to this response.
     #[prost(message, optional, tag = "3")]
     #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
@@ -8928,16 +8864,11 @@ pub struct ScoreResponse {
     /// request's candidates. A candidate that no campaign contains has no entry.
     #[prost(message, repeated, tag = "6")]
     pub decisions: ::prost::alloc::vec::Vec<CampaignDecision>,
-    /// With `slots` and `slate_length` but no `cutoff`, the ids of the tracks to play, in order. It includes all
-    /// placements.
-    #[prost(string, repeated, tag = "7")]
-    pub slate: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The number of decisions that are left out, because `decisions` would exceed 3 MiB. The promotions are never left out.
     /// Ask about fewer candidates to see the others.
     #[prost(uint32, tag = "8")]
     pub decisions_omitted: u32,
-    /// With `slate_length` or `cutoff`, the share of the slate's summed relevance that is lost if all offers or placements
-    /// replace the least relevant unprotected tracks.
+    /// The share of the slate's summed relevance that is lost if all offers replace the least relevant unprotected tracks.
     #[prost(double, tag = "9")]
     pub listener_cost: f64,
     /// Whether the frequency caps were counted in the request's `history`.
@@ -8960,16 +8891,14 @@ pub struct Offer {
     /// How much to boost the track. Rank by relevance × (1 + score), so that a score of 0.25 adds 25 %. The score of a paid
     /// offer is above 0 and at most the campaign's `boost_cap`, which is 1 by default and never above 10.
     ///
-    /// With `slate_length`, it is the campaign's one boost, which is the smallest that delivers its plan, multiplied by the
-    /// track's quality. Without that field, it grows with the distance between the candidate's relevance and the campaign's
-    /// pacing threshold. In both cases a random factor from 0.95 to 1.05 decides between equal candidates.
+    /// It is the campaign's one boost, which is the smallest that delivers its plan, multiplied by the track's quality. A
+    /// random factor from 0.95 to 1.05 decides between equal candidates.
     ///
     /// An opt-in's score is the common boost of all opt-ins, multiplied by the track's quality and its artist's floor factor.
     #[prost(double, tag = "3")]
     pub score: f64,
     /// The name of the campaign. If several campaigns want the track, those compete whose scores move it into the slate.
-    /// Without `slate_length`, those with at least half of the highest score compete. The one with the highest price makes
-    /// the offer, and ties are broken at random.
+    /// The one with the highest price makes the offer, and ties are broken at random.
     #[prost(string, tag = "4")]
     pub campaign: ::prost::alloc::string::String,
     /// The campaign's owner, who pays.
@@ -8987,7 +8916,7 @@ pub struct Offer {
     pub quote: ::prost::alloc::vec::Vec<u8>,
     /// The track belongs to a running campaign and is in the slate without promotion, so no promoted track may displace it.
     /// Such an offer has no quote and no price, and nobody claims it. Its score is just enough to keep the track in the
-    /// slate, and is often 0. Only a response with `slate_length` or `cutoff` that also has an offer to claim contains any.
+    /// slate, and is often 0. Only a response that also has an offer to claim contains any.
     #[prost(bool, tag = "8")]
     pub protects: bool,
     /// The offer comes from an opt-in. Claim it like a paid offer, but never let it push a paid one out of the slate. Together
@@ -9027,9 +8956,8 @@ pub struct CampaignDecision {
     /// The campaign's price, in micros.
     #[prost(uint64, tag = "7")]
     pub price_micros: u64,
-    /// The relevance that a candidate needs now to pass the campaign's relevance floor and pacing threshold, on the scale
-    /// of this request and with the track's quality. With `slate_length`, it is the relevance from which the campaign's
-    /// boost moves the track into the slate. It leaves out the random factor. It is above 1,000,000 if no relevance would do.
+    /// The relevance from which the candidate passes the campaign's floor, and the campaign's boost moves it into the slate.
+    /// It leaves out the random factor. It is above 1,000,000 if no relevance would do.
     #[prost(double, tag = "8")]
     pub relevance_needed: f64,
 }
@@ -9045,7 +8973,9 @@ pub struct ClaimRequest {
     /// freed right after the call. Report its outcomes as usual if the listener plays the track anyway.
     #[prost(bool, tag = "2")]
     pub hold_out: bool,
-    /// An earlier expiry for the tokens, with the same meaning as in ScoreRequest. Most callers leave this unset.
+    /// An earlier expiry for the tokens, in milliseconds from now, from 1,000 to 3,600,000. 0 means each campaign's own hold
+    /// time. After `expires_ms`, a token is no longer guaranteed to be billable, but it still bills while its allowance is
+    /// open. Its money does not return sooner, and it never bills in a late window. Most callers leave this unset.
     #[prost(uint64, tag = "3")]
     pub hold_ms: u64,
     /// An optional id of up to 64 bytes. It is used only for tracing.
@@ -9066,7 +8996,7 @@ pub struct ClaimRequest {
     pub promoted_recently: u32,
     /// The share of listeners that the caller holds out, below 1, such as 0.1 for 10 %. Send it for both groups. GetLift
     /// then stays right if the share changes, and if a listener is held out for the same track several times. A share above
-    /// 0 implies `measures_lift`. It has no other effect before feature level 5.
+    /// 0 implies `measures_lift`.
     #[prost(double, tag = "8")]
     pub hold_out_share: f64,
     /// The listener's recent promotions, as in BuildSlateRequest. All quotes must then be for this listener.
@@ -9102,21 +9032,6 @@ pub struct ClaimResult {
     #[prost(string, tag = "3")]
     pub detail: ::prost::alloc::string::String,
 }
-/// The highest promotion score that any campaign gives to one candidate. With `offers`, it is the score of the offer.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CandidateScore {
-    /// The track's id.
-    #[prost(string, tag = "1")]
-    pub track_id: ::prost::alloc::string::String,
-    /// How strongly the campaign wants to promote the track, from 0 to its `boost_cap`. 0 means that no campaign promotes
-    /// it now. Offer explains how to apply a score.
-    #[prost(double, tag = "2")]
-    pub score: f64,
-    /// The name of the campaign that gave the score. Empty if the score is 0.
-    #[prost(string, tag = "3")]
-    pub campaign: ::prost::alloc::string::String,
-}
 /// A promoted track whose price has been reserved.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9124,7 +9039,7 @@ pub struct Placement {
     /// The track's id.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
-    /// The name of the campaign that pays. If several campaigns compete for a slot's track, the one with the highest
+    /// The name of the campaign that pays. If several campaigns compete for a track, the one with the highest
     /// price wins, and ties are broken at random.
     #[prost(string, tag = "2")]
     pub campaign: ::prost::alloc::string::String,
@@ -9142,8 +9057,7 @@ pub struct Placement {
     /// hold-out lasts until the end of the campaign's late window, so that a play on a later day still counts for lift.
     #[prost(uint64, tag = "5")]
     pub expires_ms: u64,
-    /// What the campaign pays if the token bills, in micros. It is 0 for a hold-out. It may be 0 for other placements until
-    /// the cluster uses feature level 4.
+    /// What the campaign pays if the token bills, in micros. It is 0 for a hold-out.
     #[prost(uint64, tag = "6")]
     pub price_micros: u64,
     /// Whether the placement was claimed as a hold-out, so that it never bills.
@@ -9198,7 +9112,7 @@ pub struct MissingShard {
 pub enum DecisionReason {
     /// Not set.
     Unspecified = 0,
-    /// The response has the campaign's offer, placement or preview score for this candidate.
+    /// The response has the campaign's offer or placement for this candidate.
     Promoted = 1,
     /// The campaign is paused or ended, or is being deleted. The whole cluster may also be paused after a restore.
     NotActive = 2,
@@ -9224,7 +9138,7 @@ pub enum DecisionReason {
     NoAllowance = 12,
     /// Another campaign got the track.
     Outbid = 13,
-    /// Candidates with higher scores filled the slots or the promoted share, or the campaign would displace its own track.
+    /// Candidates with higher scores filled the promoted share, or the campaign would displace its own track.
     NoSlot = 14,
     /// The answering node has lost contact with the leader of the campaign's shard, so it does not know the decision.
     Unknown = 15,
@@ -9246,8 +9160,6 @@ pub enum DecisionReason {
     Skipped = 23,
     /// Even the campaign's `boost_cap` would not move the candidate into the slate.
     BoostCap = 24,
-    /// The campaign carries an opt-in, and the request has neither `slate_length` nor `cutoff`.
-    NoSlateLength = 25,
     /// The campaign carries an opt-in, and the surface has no limit on listener cost.
     NoCostLimit = 26,
     /// An opt-in of the campaign's owner moves the candidate into the slate, so the campaign need not pay for it.
@@ -9285,7 +9197,6 @@ impl DecisionReason {
             Self::ListenerCap => "DECISION_REASON_LISTENER_CAP",
             Self::Skipped => "DECISION_REASON_SKIPPED",
             Self::BoostCap => "DECISION_REASON_BOOST_CAP",
-            Self::NoSlateLength => "DECISION_REASON_NO_SLATE_LENGTH",
             Self::NoCostLimit => "DECISION_REASON_NO_COST_LIMIT",
             Self::OwnOptIn => "DECISION_REASON_OWN_OPT_IN",
         }
@@ -9318,7 +9229,6 @@ impl DecisionReason {
             "DECISION_REASON_LISTENER_CAP" => Some(Self::ListenerCap),
             "DECISION_REASON_SKIPPED" => Some(Self::Skipped),
             "DECISION_REASON_BOOST_CAP" => Some(Self::BoostCap),
-            "DECISION_REASON_NO_SLATE_LENGTH" => Some(Self::NoSlateLength),
             "DECISION_REASON_NO_COST_LIMIT" => Some(Self::NoCostLimit),
             "DECISION_REASON_OWN_OPT_IN" => Some(Self::OwnOptIn),
             _ => None,
@@ -9544,8 +9454,7 @@ pub mod slate_service_client {
         /// If a campaign has money but no allowance yet, the call waits for one until shortly before its deadline. That
         /// usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
-        /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
-        /// UNIMPLEMENTED.
+        /// A node that can score no shard answers UNAVAILABLE, so that you can try another.
         ///
         /// Safe to repeat if you play only one of the responses, though each call issues new tokens. The tokens of a lost
         /// response are never billed. Until they expire, their money stays reserved. Without a `history`, they count toward
@@ -9601,8 +9510,7 @@ pub mod slate_service_server {
         /// If a campaign has money but no allowance yet, the call waits for one until shortly before its deadline. That
         /// usually takes about 100 ms. Without a deadline, the call takes at most one second.
         ///
-        /// A node that can score no shard answers UNAVAILABLE, so that you can try another. Nodes before 0.7.0 answer
-        /// UNIMPLEMENTED.
+        /// A node that can score no shard answers UNAVAILABLE, so that you can try another.
         ///
         /// Safe to repeat if you play only one of the responses, though each call issues new tokens. The tokens of a lost
         /// response are never billed. Until they expire, their money stays reserved. Without a `history`, they count toward
@@ -9859,23 +9767,10 @@ pub mod score_service_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Scores up to 500 candidate tracks for one listener. There are three ways to use the call.
+        /// Scores up to 500 candidate tracks for one listener. The response has an offer for each candidate that a campaign moves
+        /// into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers that you use.
         ///
-        /// With `offers`, you make the final choice. Give `slate_length`, and the response has an offer for each candidate that
-        /// a campaign moves into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers
-        /// that you use. An offer reserves nothing.
-        ///
-        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. With `slate_length`, the
-        /// response has the finished slate. Otherwise put the placed tracks into what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
-        /// then.
-        ///
-        /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
-        /// billed, and the pacing of offers and slots does not count the request.
-        ///
-        /// In all three cases a campaign scores 0 if it is paused, outside its flight or out of money.
-        ///
-        /// Not safe to repeat with `slots`, because every call issues new tokens. The tokens of a lost response are never
-        /// billed, but their money stays reserved until they expire. Requests for offers and previews are safe to repeat.
+        /// Safe to repeat, because an offer reserves nothing.
         pub async fn score(
             &mut self,
             request: impl tonic::IntoRequest<super::ScoreRequest>,
@@ -9953,23 +9848,10 @@ pub mod score_service_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ScoreServiceServer.
     #[async_trait]
     pub trait ScoreService: std::marker::Send + std::marker::Sync + 'static {
-        /// Scores up to 500 candidate tracks for one listener. There are three ways to use the call.
+        /// Scores up to 500 candidate tracks for one listener. The response has an offer for each candidate that a campaign moves
+        /// into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers that you use.
         ///
-        /// With `offers`, you make the final choice. Give `slate_length`, and the response has an offer for each candidate that
-        /// a campaign moves into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers
-        /// that you use. An offer reserves nothing.
-        ///
-        /// If `slots` is above 0, Andante chooses up to that many placements and reserves their money. With `slate_length`, the
-        /// response has the finished slate. Otherwise put the placed tracks into what you play or show. A campaign without recent traffic needs about 100 ms to reserve money, and gets no slot until
-        /// then.
-        ///
-        /// Without `offers` and `slots`, the call is a preview. The scores show what campaigns would bid now. Nothing can be
-        /// billed, and the pacing of offers and slots does not count the request.
-        ///
-        /// In all three cases a campaign scores 0 if it is paused, outside its flight or out of money.
-        ///
-        /// Not safe to repeat with `slots`, because every call issues new tokens. The tokens of a lost response are never
-        /// billed, but their money stays reserved until they expire. Requests for offers and previews are safe to repeat.
+        /// Safe to repeat, because an offer reserves nothing.
         async fn score(
             &self,
             request: tonic::Request<super::ScoreRequest>,
@@ -10217,7 +10099,7 @@ pub struct CreateFeedReaderRequest {
     #[prost(bool, tag = "3")]
     pub exported: bool,
     /// Leaves `listener` empty in the reader's rows. It sets `FeedReader.omits_listeners`, even for a reader that already
-    /// exists. That flag stays set until the reader is deleted. It needs feature level 5.
+    /// exists. That flag stays set until the reader is deleted.
     #[prost(bool, tag = "4")]
     pub omits_listeners: bool,
 }
@@ -10469,7 +10351,7 @@ pub struct FeedRow {
     /// The id of the token's placement.
     #[prost(string, tag = "31")]
     pub placement_id: ::prost::alloc::string::String,
-    /// The campaign's labels, in an OPENING or after a CHANGE. This field and the next two need feature level 5.
+    /// The campaign's labels, in an OPENING or after a CHANGE.
     #[prost(btree_map = "string, string", tag = "32")]
     pub labels: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -10587,7 +10469,7 @@ pub struct DecisionRecord {
     /// The arm of the caller's experiment.
     #[prost(uint32, tag = "8")]
     pub arm: u32,
-    /// What the request asked for: `offers`, `slots` or `preview`.
+    /// It is `offers`. Records from before version 0.9.0 can also have `slots` or `preview`.
     #[prost(string, tag = "9")]
     pub mode: ::prost::alloc::string::String,
     /// The candidates' tracks, in the order of the request.
@@ -10637,13 +10519,13 @@ pub struct BidRecord {
     /// If the bid became an offer, its id as 16 hexadecimal digits. ClaimRecord has the same id.
     #[prost(string, tag = "10")]
     pub offer_id: ::prost::alloc::string::String,
-    /// If the bid got a slot, the number of its token's allowance. Otherwise it is 0.
+    /// In a record from before version 0.9.0, if the bid got a slot, the number of its token's allowance. Otherwise it is 0.
     #[prost(uint32, tag = "11")]
     pub allowance: u32,
     /// That token's number within its allowance.
     #[prost(uint32, tag = "12")]
     pub sequence: u32,
-    /// If the bid got a slot, the id of its placement.
+    /// In a record from before version 0.9.0, if the bid got a slot, the id of its placement.
     #[prost(string, tag = "13")]
     pub placement_id: ::prost::alloc::string::String,
     /// The value that relevance × (1 + score) had to exceed, after the boosts of the other candidates. It is unset without
@@ -10653,8 +10535,8 @@ pub struct BidRecord {
     /// The score that the candidate needed to exceed that cutoff, at least 0.001. It is unset if no score would be enough.
     #[prost(double, optional, tag = "15")]
     pub boost_needed: ::core::option::Option<f64>,
-    /// The probability that the campaign would promote the candidate, given the other bids of this request. It is unset for
-    /// a preview, and if another node has scored a part of the request.
+    /// The probability that the campaign would promote the candidate, given the other bids of this request. It is unset if
+    /// another node has scored a part of the request.
     #[prost(double, optional, tag = "16")]
     pub probability: ::core::option::Option<f64>,
 }
@@ -10757,13 +10639,12 @@ pub enum FeedRowKind {
     /// An operator booked an adjustment. The row has an owner, an amount, a day, a reason and an author, but no campaign.
     /// A new reader also gets the earlier adjustments.
     Adjustment = 8,
-    /// An owner's journal got an entry. The row has the entry's owner, id, event, author, reason and changes. Its amount is
-    /// the change named `amount_micros`, so that it stays out of sums of billed money. It needs feature level 6. From level 7
-    /// on, a new reader and a restore also bring the earlier payments and months. Their events begin with `earlier_`, and the
-    /// change named `at_ms` has the time of the entry.
+    /// An owner's journal got an entry. The row has the entry's owner, id, event, author, reason and changes. Its amount is the
+    /// change named `amount_micros`, so that it stays out of sums of billed money. From level 7 on, a new reader and a restore
+    /// also bring the earlier payments and months. Their events begin with `earlier_`, and the change named `at_ms` has the
+    /// time of the entry.
     Account = 9,
     /// A registered track was removed or got another owner, a track's eligibility changed, or a block was set or lifted.
-    /// It needs feature level 6.
     Rights = 10,
 }
 impl FeedRowKind {
@@ -10816,7 +10697,7 @@ pub mod feed_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Streams what happens in the cluster to other systems. The cluster must use feature level 4 or later.
+    /// Streams what happens in the cluster to other systems.
     ///
     /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. Each shard numbers its rows
     /// with positions, and keeps them until all readers have acknowledged them. Billing never waits for a reader. If a
@@ -11113,8 +10994,7 @@ pub mod feed_service_client {
             self.inner.server_streaming(req, path, codec).await
         }
         /// Returns the hashes under which listeners appear in the feed and the decision log, for example to answer a request for
-        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`
-        /// and feature level 5.
+        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`.
         ///
         /// Safe to repeat.
         pub async fn look_up_listeners(
@@ -11253,8 +11133,7 @@ pub mod feed_service_server {
             tonic::Status,
         >;
         /// Returns the hashes under which listeners appear in the feed and the decision log, for example to answer a request for
-        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`
-        /// and feature level 5.
+        /// access or erasure. Every id has a hash, whether or not the cluster has seen it. The call needs the role `privacy`.
         ///
         /// Safe to repeat.
         async fn look_up_listeners(
@@ -11265,7 +11144,7 @@ pub mod feed_service_server {
             tonic::Status,
         >;
     }
-    /// Streams what happens in the cluster to other systems. The cluster must use feature level 4 or later.
+    /// Streams what happens in the cluster to other systems.
     ///
     /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. Each shard numbers its rows
     /// with positions, and keeps them until all readers have acknowledged them. Billing never waits for a reader. If a
@@ -12209,7 +12088,7 @@ pub mod forecast_service_client {
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
     /// Predicts plays from the score requests that the nodes have counted. A play is a billed placement. A forecast reserves
-    /// nothing and promises nothing. Only programs of feature level 5 or later count requests and answer these calls.
+    /// nothing and promises nothing.
     ///
     /// If the cluster has a track register, an access token that is bound to owners learns only about their own tracks. It
     /// sees the campaigns of other owners only as one rounded sum.
@@ -12419,7 +12298,7 @@ pub mod forecast_service_server {
         >;
     }
     /// Predicts plays from the score requests that the nodes have counted. A play is a billed placement. A forecast reserves
-    /// nothing and promises nothing. Only programs of feature level 5 or later count requests and answer these calls.
+    /// nothing and promises nothing.
     ///
     /// If the cluster has a track register, an access token that is bound to owners learns only about their own tracks. It
     /// sees the campaigns of other owners only as one rounded sum.
@@ -13197,8 +13076,8 @@ pub mod opt_in_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Manages each owner's selection, which is the set of tracks that it has opted in. A selection has no budget, and it
-    /// renews each month until it is changed. Months begin at midnight UTC. All calls need feature level 5.
+    /// Manages each owner's selection, which is the set of tracks that it has opted in. A selection has no budget, and it renews
+    /// each month until it is changed. Months begin at midnight UTC.
     #[derive(Debug, Clone)]
     pub struct OptInServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -13517,8 +13396,8 @@ pub mod opt_in_service_server {
             tonic::Status,
         >;
     }
-    /// Manages each owner's selection, which is the set of tracks that it has opted in. A selection has no budget, and it
-    /// renews each month until it is changed. Months begin at midnight UTC. All calls need feature level 5.
+    /// Manages each owner's selection, which is the set of tracks that it has opted in. A selection has no budget, and it renews
+    /// each month until it is changed. Months begin at midnight UTC.
     #[derive(Debug)]
     pub struct OptInServiceServer<T> {
         inner: Arc<T>,
@@ -13921,11 +13800,10 @@ pub struct ReportRequest {
     ///
     /// The wait is usually up to a quarter of a second, and never more than half a second. It makes no event late, and the
     /// reply still comes after the events are durable. The events do not wait if the call's deadline is less than 0.9 seconds
-    /// away, or until the cluster uses feature level 6.
+    /// away.
     #[prost(bool, tag = "2")]
     pub patient: bool,
-    /// Ends the wait of all patient reports that this node holds. The events of this call do not wait either. Nodes before
-    /// version 0.6.0 ignore this field, and refuse a call without events.
+    /// Ends the wait of all patient reports that this node holds. The events of this call do not wait either.
     #[prost(bool, tag = "3")]
     pub flush: bool,
 }
@@ -13959,15 +13837,13 @@ pub struct OutcomeEvent {
     /// judged by that length, so earlier reports may still arrive later. A campaign that pays for impressions is billed by
     /// any last report.
     ///
-    /// If the play does not bill, its money is freed at once and the status is RELEASED. Unlike NOT_USED, the play still
-    /// counts for the frequency cap, and a later SKIP or SAVE is still recorded. With NOT_USED this field has no effect.
-    /// Until the cluster uses feature level 4, the report frees nothing, and a last SKIP counts as a STREAM of its length.
+    /// If the play does not bill, its money is freed at once and the status is RELEASED. Unlike NOT_USED, the play still counts
+    /// for the frequency cap, and a later SKIP or SAVE is still recorded. With NOT_USED this field has no effect.
     #[prost(bool, tag = "4")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub last: bool,
     /// Marks a listener who is new to the track's artist, by your own definition. Set it on a report that has the play's
-    /// length. It counts for the audience in reports if the play is a stream. Until the cluster uses feature level 5, it
-    /// has no effect.
+    /// length. It counts for the audience in reports if the play is a stream.
     #[prost(bool, tag = "5")]
     #[cfg_attr(feature = "serde", serde(default))]
     pub new_listener: bool,
@@ -13992,8 +13868,7 @@ pub struct OutcomeResult {
     /// earlier attempt in this same call counted the event.
     #[prost(bool, tag = "3")]
     pub retried: bool,
-    /// The amount that this event billed, in micros. It is 0 unless the status is BILLED, and may be 0 until the cluster
-    /// uses feature level 4.
+    /// The amount that this event billed, in micros. It is 0 unless the status is BILLED.
     #[prost(uint64, tag = "4")]
     pub billed_micros: u64,
     /// True if the event came in its campaign's late window. With BILLED, it billed from free money. With REFUSED_CLOSED,
@@ -14366,7 +14241,7 @@ pub mod outcome_service_client {
         /// every result, because the call can succeed while single tokens fail.
         ///
         /// A play can be reversed until its campaign's late window ends. Without a window, that is possible only until the
-        /// cluster's retry window after the hold time ends. The cluster must use feature level 4 or later.
+        /// cluster's retry window after the hold time ends.
         ///
         /// Safe to repeat. A play is credited at most once.
         pub async fn reverse(
@@ -14424,7 +14299,7 @@ pub mod outcome_service_server {
         /// every result, because the call can succeed while single tokens fail.
         ///
         /// A play can be reversed until its campaign's late window ends. Without a window, that is possible only until the
-        /// cluster's retry window after the hold time ends. The cluster must use feature level 4 or later.
+        /// cluster's retry window after the hold time ends.
         ///
         /// Safe to repeat. A play is credited at most once.
         async fn reverse(
@@ -14705,8 +14580,8 @@ pub struct OwnerTerms {
     /// value is -1, which means no limit, but the cluster's setting `restrict_labels` gives a label a limit of 0. The limit binds
     /// every caller, but stops no campaign that is already booked.
     ///
-    /// The limit stays as it is if a request leaves this field unset and its `update_mask` does not name it. It also stays
-    /// if the owner's terms are removed. It needs feature level 6.
+    /// The limit stays as it is if a request leaves this field unset and its `update_mask` does not name it. It also stays if
+    /// the owner's terms are removed.
     #[prost(int64, optional, tag = "16")]
     pub credit_limit_micros: ::core::option::Option<i64>,
 }
@@ -14736,14 +14611,14 @@ pub struct Owner {
     /// The version of `own_terms`. Pass it as the `etag` of SetTerms.
     #[prost(string, tag = "7")]
     pub terms_etag: ::prost::alloc::string::String,
-    /// The sum of its payments, in micros. It needs feature level 6.
+    /// The sum of its payments, in micros.
     #[prost(int64, tag = "8")]
     pub paid_micros: i64,
     /// The last day of its latest closed month, such as `2027-03-31`. Its statements are final up to that day. It is empty
     /// if no month is closed.
     #[prost(string, tag = "9")]
     pub last_closed_day: ::prost::alloc::string::String,
-    /// The credit limit without the payments, in micros. Unset means no limit. Before feature level 6, it includes them.
+    /// The credit limit without the payments, in micros. Unset means no limit.
     #[prost(int64, optional, tag = "10")]
     pub limit_micros: ::core::option::Option<i64>,
 }
@@ -14762,8 +14637,7 @@ pub struct OwnerUsage {
     /// What it can still book, in micros. It is negative if the owner is above its limit, and unset without a limit.
     #[prost(int64, optional, tag = "3")]
     pub free_credit_micros: ::core::option::Option<i64>,
-    /// The balance of its journal, which is negative if it has paid in advance. Programs before version 0.7 send neither
-    /// this field nor the later ones.
+    /// The balance of its journal, which is negative if it has paid in advance.
     #[prost(int64, optional, tag = "4")]
     pub balance_micros: ::core::option::Option<i64>,
     /// The price of its plays in the months that are not closed.
@@ -14772,7 +14646,7 @@ pub struct OwnerUsage {
     /// The unspent budgets of its running campaigns, plus what the placements of its other campaigns may still bill.
     #[prost(uint64, tag = "6")]
     pub open_budgets_micros: u64,
-    /// The payments that SetCreditLimit has cancelled, less the debts that it has left outside the limit.
+    /// The payments that an older release has left outside the credit, less the debts that it has left outside.
     #[prost(int64, tag = "7")]
     pub offset_micros: i64,
 }
@@ -14853,8 +14727,8 @@ pub struct ListOwnersResponse {
         ::prost::alloc::string::String,
         OwnerUsage,
     >,
-    /// The balance of each listed owner, by its name, if the request has `all_known`. The map is empty before feature level 6,
-    /// and while a shard does not answer.
+    /// The balance of each listed owner, by its name, if the request has `all_known`. The map is empty
+    /// while a shard does not answer.
     #[prost(btree_map = "string, int64", tag = "5")]
     pub balances_micros: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,
@@ -14920,6 +14794,9 @@ pub struct SetTermsRequest {
     /// If this is set and differs from the owner's `terms_etag`, the call changes nothing and fails as a conflict.
     #[prost(string, tag = "5")]
     pub etag: ::prost::alloc::string::String,
+    /// If true, the owner's `offset_micros` becomes 0, so that its credit counts all payments and all debts.
+    #[prost(bool, tag = "6")]
+    pub clear_offset: bool,
 }
 /// The response of SetTerms.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -14953,34 +14830,10 @@ pub struct MisfitCampaign {
     #[prost(message, repeated, tag = "3")]
     pub violations: ::prost::alloc::vec::Vec<InvalidField>,
 }
-/// The request of SetCreditLimit.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SetCreditLimitRequest {
-    /// Required. The owner.
-    #[prost(string, tag = "1")]
-    pub owner: ::prost::alloc::string::String,
-    /// The new limit in micros. It replaces the old one together with its payments. Unset removes the limit.
-    #[prost(uint64, optional, tag = "2")]
-    pub credit_limit_micros: ::core::option::Option<u64>,
-}
-/// The response of SetCreditLimit.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetCreditLimitResponse {
-    /// The owner afterwards.
-    #[prost(message, optional, tag = "1")]
-    pub owner: ::core::option::Option<Owner>,
-    /// The payments that no longer add to the owner's credit because of this call, in micros.
-    #[prost(uint64, tag = "2")]
-    pub cancelled_payments_micros: u64,
-    /// What the caller should know, such as that the credit no longer covers the booked campaigns.
-    #[prost(string, repeated, tag = "3")]
-    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
 /// The request of RecordPayment.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RecordPaymentRequest {
-    /// Required. The owner. Before feature level 6, it must have a credit limit.
+    /// Required. The owner.
     #[prost(string, tag = "1")]
     pub owner: ::prost::alloc::string::String,
     /// Required. The amount in micros.
@@ -14990,7 +14843,6 @@ pub struct RecordPaymentRequest {
     #[prost(string, tag = "3")]
     pub reference: ::prost::alloc::string::String,
     /// If true, `amount_micros` replaces the amount of the earlier payment with this reference, and 0 cancels that payment.
-    /// It needs feature level 6.
     #[prost(bool, tag = "4")]
     pub corrects: bool,
 }
@@ -15099,7 +14951,7 @@ pub mod owner_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
+    /// Decides what owners may book. Each node obeys a change as soon as it learns of it.
     #[derive(Debug, Clone)]
     pub struct OwnerServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -15196,8 +15048,8 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "GetOwner"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call
-        /// fails with IMPOSSIBLE if the owner already has other terms of its own. It needs feature level 6.
+        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call fails
+        /// with IMPOSSIBLE if the owner already has other terms of its own.
         ///
         /// Safe to repeat with the same `request_id`, but only the first response has the token's secret.
         pub async fn add_owner(
@@ -15280,38 +15132,9 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetTerms"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
-        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
-        /// `credit_limit_micros` instead.
-        ///
-        /// Safe to repeat, unless a payment was recorded in between.
-        pub async fn set_credit_limit(
-            &mut self,
-            request: impl tonic::IntoRequest<super::SetCreditLimitRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetCreditLimitResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.OwnerService/SetCreditLimit",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.OwnerService", "SetCreditLimit"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
         /// Records or corrects a payment, which adds to the owner's credit.
         ///
-        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
+        /// Safe to repeat.
         pub async fn record_payment(
             &mut self,
             request: impl tonic::IntoRequest<super::RecordPaymentRequest>,
@@ -15364,7 +15187,7 @@ pub mod owner_service_client {
                 .insert(GrpcMethod::new("andante.v1.OwnerService", "SetSuspension"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
+        /// Lists an owner's journal with a running balance, oldest entry first.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn list_journal(
@@ -15417,8 +15240,8 @@ pub mod owner_service_server {
             tonic::Response<super::GetOwnerResponse>,
             tonic::Status,
         >;
-        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call
-        /// fails with IMPOSSIBLE if the owner already has other terms of its own. It needs feature level 6.
+        /// Gives a new owner its terms, and creates an access token that is bound to it and has the role `campaign`. The call fails
+        /// with IMPOSSIBLE if the owner already has other terms of its own.
         ///
         /// Safe to repeat with the same `request_id`, but only the first response has the token's secret.
         async fn add_owner(
@@ -15450,21 +15273,9 @@ pub mod owner_service_server {
             tonic::Response<super::SetTermsResponse>,
             tonic::Status,
         >;
-        /// Sets or removes an owner's credit limit. The new amount also replaces the credit from earlier payments. Debts from
-        /// the time before the owner had a limit do not count against it. To keep the payments, set the term
-        /// `credit_limit_micros` instead.
-        ///
-        /// Safe to repeat, unless a payment was recorded in between.
-        async fn set_credit_limit(
-            &self,
-            request: tonic::Request<super::SetCreditLimitRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::SetCreditLimitResponse>,
-            tonic::Status,
-        >;
         /// Records or corrects a payment, which adds to the owner's credit.
         ///
-        /// Safe to repeat. Before feature level 6, only the references of an owner's latest 16 payments are remembered.
+        /// Safe to repeat.
         async fn record_payment(
             &self,
             request: tonic::Request<super::RecordPaymentRequest>,
@@ -15483,7 +15294,7 @@ pub mod owner_service_server {
             tonic::Response<super::SetSuspensionResponse>,
             tonic::Status,
         >;
-        /// Lists an owner's journal with a running balance, oldest entry first. It needs feature level 6.
+        /// Lists an owner's journal with a running balance, oldest entry first.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn list_journal(
@@ -15494,7 +15305,7 @@ pub mod owner_service_server {
             tonic::Status,
         >;
     }
-    /// Decides what owners may book. All calls need feature level 5. Each node obeys a change as soon as it learns of it.
+    /// Decides what owners may book. Each node obeys a change as soon as it learns of it.
     #[derive(Debug)]
     pub struct OwnerServiceServer<T> {
         inner: Arc<T>,
@@ -15751,51 +15562,6 @@ pub mod owner_service_server {
                     };
                     Box::pin(fut)
                 }
-                "/andante.v1.OwnerService/SetCreditLimit" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetCreditLimitSvc<T: OwnerService>(pub Arc<T>);
-                    impl<
-                        T: OwnerService,
-                    > tonic::server::UnaryService<super::SetCreditLimitRequest>
-                    for SetCreditLimitSvc<T> {
-                        type Response = super::SetCreditLimitResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetCreditLimitRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as OwnerService>::set_credit_limit(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetCreditLimitSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 "/andante.v1.OwnerService/RecordPayment" => {
                     #[allow(non_camel_case_types)]
                     struct RecordPaymentSvc<T: OwnerService>(pub Arc<T>);
@@ -16012,26 +15778,24 @@ pub struct GetServerInfoResponse {
     /// The name of the caller's access token. It is empty if the node needs no token.
     #[prost(string, tag = "11")]
     pub token_name: ::prost::alloc::string::String,
-    /// The roles that the caller may use, including those that its own roles imply. Programs below feature level 4 leave
-    /// it empty.
+    /// The roles that the caller may use, including those that its own roles imply.
     #[prost(enumeration = "Role", repeated, tag = "12")]
     pub roles: ::prost::alloc::vec::Vec<i32>,
     /// The owners to which the caller's token is bound. Empty means all owners.
     #[prost(string, repeated, tag = "13")]
     pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The highest feature level that the node's program supports. During an upgrade, the cluster uses a lower one.
-    /// Programs below feature level 5 leave it 0.
     #[prost(uint32, tag = "14")]
     pub feature_level: u32,
     /// The Git commit from which the node's program was built, in hexadecimal digits. It is empty if it is not known.
     #[prost(string, tag = "15")]
     pub commit: ::prost::alloc::string::String,
-    /// The surfaces on which campaigns have recently promoted tracks, sorted by name. Only the 32 that have been in use for
-    /// the longest time are listed. Programs below feature level 5 leave it empty.
+    /// The surfaces on which campaigns have recently promoted tracks, sorted by name. Only the 32 that have been in use for the
+    /// longest time are listed.
     #[prost(string, repeated, tag = "20")]
     pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// A number that increases with each forced recovery, and is 0 without one. Outcomes that were acknowledged before a
-    /// recovery may be lost. Programs below feature level 6 leave it 0.
+    /// recovery may be lost.
     #[prost(uint64, tag = "21")]
     pub recovery: u64,
 }
@@ -16705,7 +16469,7 @@ pub mod track_service_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Keeps the track register. The register is optional, and it exists while it has a track. Writes need feature level 5.
+    /// Keeps the track register. The register is optional, and it exists while it has a track.
     ///
     /// An access token that is bound to owners reads only the tracks whose rights these owners hold, and cannot write.
     #[derive(Debug, Clone)]
@@ -16981,7 +16745,7 @@ pub mod track_service_server {
             tonic::Status,
         >;
     }
-    /// Keeps the track register. The register is optional, and it exists while it has a track. Writes need feature level 5.
+    /// Keeps the track register. The register is optional, and it exists while it has a track.
     ///
     /// An access token that is bound to owners reads only the tracks whose rights these owners hold, and cannot write.
     #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! How the access tokens are spread over the directory's settings.
 //!
-//! Programs before feature level 5 know only the first part. It keeps their tokens and all operators' tokens, so that one
-//! write can check that an operator remains. Any other token goes into the part that its id names, or into the next one
+//! The first part keeps all operators' tokens, so that one write can check that an operator remains, and the tokens from
+//! before feature level 5. Any other token goes into the part that its id names, or into the next one
 //! that has room.
 
 use andante_cluster::directory::MAX_SETTING_BYTES;

@@ -21,7 +21,7 @@ use super::{
     parts::{self, FIRST, TOKENS_PER_PART_MAX},
     proto,
 };
-use crate::{clock::NodeClock, directory_setting, feature};
+use crate::{clock::NodeClock, directory_setting};
 
 /// Most bytes of a token's name.
 pub const TOKEN_NAME_BYTES_MAX: usize = 40;
@@ -189,12 +189,7 @@ impl Access {
 
     /// The shares of the room that valid tokens take: for operators, and for all others.
     pub fn fill(&self, now_ms: u64) -> [f64; 2] {
-        let [first, further] = self.table.load().fill(now_ms);
-        [first, if self.has_further_parts() { further } else { first }]
-    }
-
-    fn has_further_parts(&self) -> bool {
-        feature::level(&self.host.directory().borrow()) >= feature::ROOM
+        self.table.load().fill(now_ms)
     }
 
     /// Whether there was ever a token in the part that has those of operators.
@@ -246,7 +241,7 @@ impl Access {
         deadline: Instant,
     ) -> Result<(AccessToken, TokenInfo), AccessError> {
         let info = check(new, token.id(), now_ms)?;
-        let is_further = self.has_further_parts() && !info.roles.has(Role::Operator);
+        let is_further = !info.roles.has(Role::Operator);
         let candidates = if is_further { parts::further(info.id).collect() } else { vec![FIRST] };
         // A clock that has jumped ahead must not delete tokens as expired.
         let verified_ms = now_ms.saturating_sub(self.clock.unverified_ms());

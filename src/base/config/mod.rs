@@ -6,7 +6,6 @@
 mod console;
 mod explain;
 mod load;
-mod log_filter;
 
 use std::{fmt, net::SocketAddr, path::PathBuf};
 
@@ -334,7 +333,8 @@ impl Config {
 impl Config {
     /// The filter of log lines, for `EnvFilter`.
     pub fn log_directives(&self) -> String {
-        log_filter::directives(&self.log_filter)
+        // Spaces around a directive would belong to its name.
+        self.log_filter.split(',').map(str::trim).collect::<Vec<_>>().join(",")
     }
 
     fn validate_log_filter(&self) -> Result<(), ConfigError> {

@@ -137,8 +137,6 @@ metrics! {
         "Quotes that callers have claimed, by status";
     pub placements: Counter = "score_handed_out", "placements",
         "Placements handed out with a token";
-    pub takes_refused: Counter = "score_refused", "takes",
-        "Times a winning campaign had no token available, so the next best candidate was tried";
     missing_shards: CounterBy<v1::MissingReason> = "score_missing", "shards",
         "Shards that did not answer a score request, by reason";
     listener_cost: ShareBy<String> = "listener_cost", "ratio",
@@ -149,8 +147,6 @@ metrics! {
         "Limit on the listener cost, by surface. It is 0 without a limit";
     displaced_share: ShareBy<String> = "displaced_share", "ratio",
         "Share of the slates' unprotected tracks that promotion displaces, by surface";
-    unmeasured_share: ShareBy<String> = "unmeasured_requests", "ratio",
-        "Share of the recent requests that do not say where their slate ends, by surface";
     boost_ceiling: ShareBy<String> = "boost_ceiling", "ratio",
         "Highest boost at the usual price, by surface. It is 0 unless the limit lowers boosts";
     opt_in_cost: ShareBy<String> = "opt_in_listener_cost", "ratio",
@@ -451,16 +447,13 @@ impl Metrics {
             &self.opt_in_cost,
             &self.opt_in_ceiling,
             &self.displaced_share,
-            &self.unmeasured_share,
         ];
         for name in shown.drain(..).filter(|old| costs.binary_search_by(|new| new.surface.cmp(old)).is_err()) {
             gauges.iter().for_each(|gauges| _ = gauges.remove(&[("surface", name.clone())]));
         }
         for part in costs {
             let SurfaceCost { surface, slates, cost, limit, ceiling, opt_in_cost, opt_in_ceiling, .. } = part;
-            let unmeasured_share = part.unmeasured / (part.unmeasured + slates).max(f64::MIN_POSITIVE);
-            let values =
-                [cost, slates, limit, ceiling, opt_in_cost, opt_in_ceiling, &part.displaced_share, &unmeasured_share];
+            let values = [cost, slates, limit, ceiling, opt_in_cost, opt_in_ceiling, &part.displaced_share];
             for (gauges, value) in gauges.iter().zip(values) {
                 gauges.get_or_create(&[("surface", surface.clone())]).set(*value);
             }

@@ -16,11 +16,7 @@ use serde::Serialize;
 pub use self::setting::{BySurface, ClusterSetting, Currency, Kind, Value};
 use self::setting::{Field, cluster_settings};
 use super::{DAY_MS, KEY_LEAD_MS, Settings, SettingsError};
-use crate::{
-    documented::meaning,
-    feature::{ALLOCATION, BALANCING, CLUSTER_SETTINGS, DISPLACED_SHARE, GUARDRAILS, SAFE_DEFAULTS},
-    records,
-};
+use crate::{documented::meaning, feature::SAFE_DEFAULTS, records};
 use andante_api::v1;
 pub use andante_campaign::limits::SKEW_MARGIN_MAX_MS;
 use andante_campaign::limits::{ALLOWANCE_LIFE_MAX_MS, FREQUENCY_CAP_MAX, HOLD_MAX_MS, LATE_WINDOW_MAX_MS};
@@ -52,74 +48,73 @@ cluster_settings! {
     /// The largest difference between the nodes' clocks that the cluster tolerates. A larger margin keeps unused
     /// money reserved longer.
     skew_margin_ms: u64 = 5_000,
-        number: 1, kind: Kind::Time(SKEW_MARGIN_MIN_MS, SKEW_MARGIN_MAX_MS), level: CLUSTER_SETTINGS,
+        number: 1, kind: Kind::Time(SKEW_MARGIN_MIN_MS, SKEW_MARGIN_MAX_MS), level: 2,
         configured: skew_margin_ms;
 
     /// How long a shard's new leader waits before it closes allowances. Keep it longer than the time for which
     /// clients retry an outcome.
     close_grace_ms: u64 = 30_000,
-        number: 2, kind: Kind::Time(0, CLOSE_GRACE_MAX_MS), level: CLUSTER_SETTINGS, configured: close_grace_ms;
+        number: 2, kind: Kind::Time(0, CLOSE_GRACE_MAX_MS), level: 2, configured: close_grace_ms;
 
     /// How long after an allowance closes a repeated outcome still gets its original answer.
     retry_window_ms: u64 = 600_000,
-        number: 3, kind: Kind::Time(RETRY_WINDOW_MIN_MS, RETRY_WINDOW_MAX_MS), level: CLUSTER_SETTINGS,
+        number: 3, kind: Kind::Time(RETRY_WINDOW_MIN_MS, RETRY_WINDOW_MAX_MS), level: 2,
         configured: retry_window_ms;
 
     /// How long a node may be unreachable before its replicas are rebuilt on other nodes. 0 means never.
     heal_after_ms: u64 = 300_000,
-        number: 4, kind: Kind::TimeOrNever(HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS), level: CLUSTER_SETTINGS,
+        number: 4, kind: Kind::TimeOrNever(HEAL_AFTER_MIN_MS, HEAL_AFTER_MAX_MS), level: 2,
         configured: heal_after_ms;
 
     /// How long an imbalance must last until the cluster rebalances itself, such as 10m. 0 means never.
     balance_after_ms: u64 = 0,
-        number: 13, kind: Kind::TimeOrNever(BALANCE_AFTER_MIN_MS, DAY_MS), level: BALANCING;
+        number: 13, kind: Kind::TimeOrNever(BALANCE_AFTER_MIN_MS, DAY_MS), level: 5;
 
     /// The zones in which a rebalance puts the shards' leaders, such as east-1,east-2. With none, all nodes lead.
     leader_zones: Vec<String> = Vec::new(),
-        number: 14, kind: Kind::Zones, level: BALANCING;
+        number: 14, kind: Kind::Zones, level: 5;
 
     /// The largest share of a slate that may be promoted. With 0.2, a slate of 10 tracks gets at most 2 placements.
-    /// If a request does not give the size of its slate, the share applies to its candidates.
     promoted_share: f64 = 1.0,
-        number: 5, kind: Kind::Share, level: GUARDRAILS, configured: promoted_share;
+        number: 5, kind: Kind::Share, level: 4, configured: promoted_share;
 
     /// A track is held back if its share of skips exceeds the usual share by more than this. With 0.3, and a usual
     /// share of 0.25, that is from 0.55 on. At 1 no track is held back.
     skip_margin: f64 = 0.3,
-        number: 6, kind: Kind::Share, level: GUARDRAILS, configured: skip_margin;
+        number: 6, kind: Kind::Share, level: 4, configured: skip_margin;
 
     /// The largest share of their slates' relevance that promotion may cost the listeners of each surface, such as
     /// 0.01. 0 means no limit.
     listener_cost_limit: f64 = 0.0,
-        number: 9, kind: Kind::ShareOrNone, level: ALLOCATION;
+        number: 9, kind: Kind::ShareOrNone, level: 5;
 
     /// Limits that replace `listener_cost_limit` on single surfaces, such as radio:0.02,mix:0.005.
     surface_cost_limits: BySurface = BySurface::new(),
-        number: 10, kind: Kind::BySurface, level: ALLOCATION;
+        number: 10, kind: Kind::BySurface, level: 5;
 
     /// The largest share of the slates' unprotected tracks that promotion may displace, on each surface that has a
     /// limit on listener cost.
     displaced_share_limit: f64 = DISPLACED_SHARE_DEFAULT,
-        number: 15, kind: Kind::Share, level: DISPLACED_SHARE;
+        number: 15, kind: Kind::Share, level: 6;
 
     /// The most promoted tracks that one listener gets from all campaigns, in the period for which the ranker counts
     /// them. 0 means no limit.
     listener_cap: u64 = 0,
-        number: 11, kind: Kind::CountOrNone(LISTENER_CAP_MAX), level: ALLOCATION;
+        number: 11, kind: Kind::CountOrNone(LISTENER_CAP_MAX), level: 5;
 
     /// Whether promotion leaves the tracks of other running campaigns in their slates. Without this, campaigns pay to
     /// displace each other.
     protect_rivals: bool = true,
-        number: 12, kind: Kind::Switch, level: ALLOCATION;
+        number: 12, kind: Kind::Switch, level: 5;
 
     /// The late window of new campaigns that do not set their own. With 0, a token stops billing after its hold time.
     late_window_ms: u64 = 0,
-        number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: GUARDRAILS;
+        number: 8, kind: Kind::Window(LATE_WINDOW_MAX_MS), level: 4;
 
     /// The currency of all amounts, such as EUR. Reports show it. Once money is billed, a change needs
     /// --correct-currency.
     currency: Currency = Currency::UNNAMED,
-        number: 7, kind: Kind::Currency, level: GUARDRAILS;
+        number: 7, kind: Kind::Currency, level: 4;
 
     /// The frequency cap of new campaigns that do not set their own, and the highest one that a label may choose unless
     /// its terms say otherwise. 0 means none.
@@ -191,10 +186,9 @@ impl ClusterSettings {
             .or((self.listener_cost_limit > 0.0).then_some(self.listener_cost_limit))
     }
 
-    /// What promotion may take on a surface of a cluster with this feature level, if that is limited.
-    pub fn limits(&self, surface: &str, level: u32) -> Option<Limits> {
-        let displaced_share = if level >= DISPLACED_SHARE { self.displaced_share_limit } else { 1.0 };
-        self.cost_limit(surface).map(|cost| Limits { cost, displaced_share })
+    /// What promotion may take on a surface, if that is limited.
+    pub fn limits(&self, surface: &str) -> Option<Limits> {
+        self.cost_limit(surface).map(|cost| Limits { cost, displaced_share: self.displaced_share_limit })
     }
 
     /// Every field that is out of its limits.
@@ -375,7 +369,7 @@ mod tests {
 
     #[test]
     fn what_an_older_node_sends_or_stores_for_a_later_setting_means_its_default() {
-        for setting in ClusterSettings::TABLE.iter().filter(|setting| setting.level > CLUSTER_SETTINGS) {
+        for setting in ClusterSettings::TABLE.iter().filter(|setting| setting.level > 2) {
             for given in [setting.in_api(&Default::default()), setting.in_record(&Default::default())] {
                 let is_default = given.expect("is valid").is_none_or(|value| value == setting.get(&DEFAULT));
                 assert!(is_default, "{} must be `optional` in both .proto files", setting.name);

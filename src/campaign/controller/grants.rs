@@ -5,7 +5,7 @@ use crate::{
     book::CampaignState,
     day::Today,
     goal::Goal,
-    limits::CLOSED_ALLOWANCES_MAX,
+    limits::{CLOSED_ALLOWANCES_MAX, OPEN_ALLOWANCES_OF_MANY_MAX},
     pacing::{DaySpend, Holds, Pacer, Silence, StepInput},
     proto::{Grant, Holder},
 };
@@ -13,15 +13,6 @@ use crate::{
 /// The leader of an opt-in gets this multiple of its expected takes, and at least this many tokens. They cost nothing.
 const OPT_IN_HEADROOM: u64 = 2;
 const OPT_IN_TOKENS_MIN: u64 = 8;
-
-/// The limits that a node and its cluster set for grants.
-#[derive(Clone, Copy, Debug)]
-pub struct GrantLimits {
-    /// No allowance lasts longer.
-    pub life_max_ms: u64,
-    /// The most allowances that the book keeps open for one campaign.
-    pub open_max: usize,
-}
 
 /// The allowance that a holder currently issues tokens from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,14 +105,14 @@ pub(super) fn grant(
     campaign: &CampaignState,
     today: Option<Today>,
     now_ms: u64,
-    limits: GrantLimits,
+    life_max_ms: u64,
 ) -> Option<Grant> {
     let spec = &campaign.spec;
-    let full = campaign.open.len() >= limits.open_max || campaign.closed.len() >= CLOSED_ALLOWANCES_MAX;
+    let full = campaign.open.len() >= OPEN_ALLOWANCES_OF_MANY_MAX || campaign.closed.len() >= CLOSED_ALLOWANCES_MAX;
     if !campaign.is_eligible(now_ms) || full {
         return None;
     }
-    let life_ms = pacer.life_ms_for(1.0, now_ms).min(limits.life_max_ms);
+    let life_ms = pacer.life_ms_for(1.0, now_ms).min(life_max_ms);
     let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
     let tokens =
         if spec.goal() == Goal::OptIn { tokens.saturating_mul(OPT_IN_HEADROOM).max(OPT_IN_TOKENS_MIN) } else { tokens };

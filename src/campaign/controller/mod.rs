@@ -35,7 +35,7 @@ use crate::{
     score::{Throttle, Weights},
     traffic::{IDLE_MS, Shape},
 };
-use grants::{Current, GrantLimits, Grantable, grant, money};
+use grants::{Current, Grantable, grant, money};
 use schedule::FIRST_STEP_THRESHOLD;
 use sharing::{Sharing, TrafficUpdate};
 
@@ -82,8 +82,6 @@ pub struct StepTime {
     /// The day of the later of the two, or the first day of a flight that has not begun. It is `None` for a campaign
     /// that has neither a daily cap nor a time zone.
     pub today: Option<Today>,
-    /// The most allowances that the book keeps open for one campaign. It rises with the cluster's feature level.
-    pub open_max: usize,
 }
 
 /// The allowance in the leader's cell.
@@ -208,9 +206,6 @@ pub struct Controller {
     /// Grants were returned, and their entry is not done yet.
     grants_in_flight: bool,
     last_traffic_ms: u64,
-    /// Previews keep the actor running, but never lead to a grant.
-    last_preview_ms: u64,
-    is_first_step: bool,
     last_checkpoint_ms: u64,
     /// Opportunities since the last checkpoint, and the lost candidates of steps that had none.
     unsaved: u64,
@@ -238,8 +233,6 @@ impl Controller {
             skips_counted: skipped(campaign),
             grants_in_flight: false,
             last_traffic_ms: time.now_ms,
-            last_preview_ms: 0,
-            is_first_step: true,
             last_checkpoint_ms: match control {
                 Some(_) => time.now_ms,
                 None => (time.now_ms + FIRST_CHECKPOINT_MS).saturating_sub(CHECKPOINT_EVERY_MS),
@@ -271,8 +264,7 @@ impl Controller {
         let has_traffic = saved_candidates(&traffic) > 0;
         let status = (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms, campaign));
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
-        let idle_at_ms =
-            self.expected_until_ms(now_ms, campaign).max(self.last_traffic_ms.max(self.last_preview_ms) + IDLE_MS);
+        let idle_at_ms = self.expected_until_ms(now_ms, campaign).max(self.last_traffic_ms + IDLE_MS);
         let has_demand = traffic.has_demand() || seen.claim_waits;
         let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
         let grants = self.plan_grants(time, campaign, need);
@@ -345,14 +337,6 @@ impl Controller {
         if traffic.opportunities > 0 {
             self.last_traffic_ms = now_ms;
         }
-        if traffic.previews > 0 {
-            self.last_preview_ms = now_ms;
-            if self.is_first_step && traffic.opportunities == 0 {
-                // A preview has started the actor. That is no reason to expect traffic and reserve money for it.
-                self.last_traffic_ms = 0;
-            }
-        }
-        self.is_first_step = false;
         if Grantable::new(&self.pacer, campaign, time.today).micros() < campaign.spec.price_micros {
             // A cell only knows that it had no token. The ledger shows why.
             traffic.lost[LostReason::NothingFree] = std::mem::take(&mut traffic.lost[LostReason::NoAllowance]);
@@ -444,7 +428,7 @@ impl Controller {
             time.today,
             own.as_ref(),
             book_now_ms,
-            self.limits(time),
+            self.life_max_ms,
         ));
         self.grants_in_flight = !grants.is_empty();
         grants
@@ -464,21 +448,10 @@ impl Controller {
             return None;
         }
         let from_ms = if starts_soon { start_ms } else { book_now_ms };
-        let grant = grant(
-            &self.pacer,
-            self.holder,
-            self.sharing.own_share(),
-            campaign,
-            time.today,
-            from_ms,
-            self.limits(time),
-        )?;
+        let grant =
+            grant(&self.pacer, self.holder, self.sharing.own_share(), campaign, time.today, from_ms, self.life_max_ms)?;
         let is_standby = !need.has_demand && !starts_soon;
         Some(if is_standby { Grant { n: grant.n.min(STANDBY_TOKENS), ..grant } } else { grant })
-    }
-
-    fn limits(&self, time: StepTime) -> GrantLimits {
-        GrantLimits { life_max_ms: self.life_max_ms, open_max: time.open_max }
     }
 
     /// Until when the leader expects to hear of the next opportunity.
@@ -589,11 +562,11 @@ pub fn take_over(
     today: Option<Today>,
     mut pacer: Pacer,
     holder: Holder,
-    limits: GrantLimits,
+    life_max_ms: u64,
 ) -> (Weights, Option<Grant>) {
     let traffic = StepInput { now_ms, ..StepInput::default() };
     let weights = pacer.step(&money(campaign, today, std::iter::empty(), Silence::default(), traffic));
-    (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, limits))
+    (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, life_max_ms))
 }
 
 #[cfg(test)]

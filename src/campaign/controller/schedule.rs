@@ -350,7 +350,7 @@ mod tests {
             ("a quiet holder", FOLLOWER, 0, supply(100, 99_000), quiet(true, 63), 60_000),
             ("a quiet holder renews in time", FOLLOWER, 0, supply(100, 20_000), quiet(true, 1), 17_000),
             ("a token ends the quiet", FOLLOWER, 1, supply(100, 99_000), quiet(true, 1), 11_000),
-            ("a quiet follower with only previews", FOLLOWER, 0, None, quiet(false, 0), 60_000),
+            ("a quiet follower with no opportunities", FOLLOWER, 0, None, quiet(false, 0), 60_000),
             ("the same after its first opportunity", FOLLOWER, 0, None, quiet(false, 1), 10_200),
         ] {
             assert_eq!(Outlook { site, cadence, takes, supply }.due_ms(at, backlog), due_ms, "{case}");
@@ -371,7 +371,7 @@ mod tests {
             ("little traffic", 0, supply(100, 99_000), seen, 40_000),
             ("it issues tokens", 1, supply(100, 99_000), seen, 11_000),
             ("it was refused", 0, None, seen, 11_000),
-            ("only previews", 0, None, may_request, 11_000),
+            ("no opportunities", 0, None, may_request, 11_000),
             ("tokens to return", 0, supply(100, 99_000), shrinks, 11_000),
             ("expired", 0, supply(100, 10_200), calm, 11_000),
             ("a renewal as a precaution", 0, supply(100, 13_500), seen, 11_000),

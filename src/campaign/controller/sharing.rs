@@ -6,12 +6,12 @@
 //! A node whose request fails is *refused*, and stops asking. The leader judges it again with each of its reports, and
 //! lifts the refusal once a request would succeed.
 
-use super::grants::{Current, GrantLimits};
+use super::grants::Current;
 use crate::{
     book::CampaignState,
     day::Today,
     goal::Goal,
-    limits::{ALLOWANCE_TOKENS_MAX, OPEN_ALLOWANCES_MAX},
+    limits::{ALLOWANCE_TOKENS_MAX, OPEN_ALLOWANCES_MAX, OPEN_ALLOWANCES_OF_MANY_MAX},
     pacing::{Pacer, StepInput},
     proto::{Grant, Holder},
 };
@@ -180,7 +180,7 @@ impl Sharing {
         today: Option<Today>,
         own: Option<&Grant>,
         now_ms: u64,
-        limits: GrantLimits,
+        life_max_ms: u64,
     ) -> Vec<Grant> {
         // Forget holders that have no allowance and have had almost no traffic for a long time.
         self.others.retain(|other| other.asks || other.current.is_some() || other.demand > 0.5);
@@ -191,7 +191,8 @@ impl Sharing {
             super::grants::Grantable::new(pacer, campaign, today).micros().saturating_sub(own_micros) / price_micros;
         let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
         let holders = self.nodes() as u64;
-        let open_max = (OPEN_PER_HOLDER * self.nodes()).max(OPEN_MIN).min(limits.open_max - OPEN_FOR_LEADER);
+        let open_max =
+            (OPEN_PER_HOLDER * self.nodes()).max(OPEN_MIN).min(OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER);
         for other in &mut self.others {
             let has_reported = std::mem::take(&mut other.has_reported);
             let asks = std::mem::take(&mut other.asks);
@@ -204,7 +205,7 @@ impl Sharing {
             }
             let share = other.demand / all.max(1.0);
             let life_min_ms = campaign.spec.hold_ms * holders / LIVES_PER_HOLD;
-            let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(limits.life_max_ms);
+            let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(life_max_ms);
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
             let n = ((HEADROOM * expected) as u64).min(free / (FREE_DIVISOR * holders));
             let is_late = campaign.spec.goal() != Goal::OptIn && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
@@ -255,7 +256,6 @@ mod tests {
     };
 
     const DAY_MS: u64 = 86_400_000;
-    const LIMITS: GrantLimits = GrantLimits { life_max_ms: ALLOWANCE_LIFE_MAX_MS, open_max: OPEN_ALLOWANCES_MAX };
 
     fn holder(node_id: u64) -> Holder {
         Holder { node_id, boot_id: 1, cell_epoch: 1 }
@@ -308,21 +308,21 @@ mod tests {
         assert_eq!(sharing.own_share(), 1.0, "the others have nothing yet");
         let now_ms = DAY_MS / 2;
         let state = book.campaigns().next().expect("it was created");
-        let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
+        let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
         let n: Vec<u32> = grants.iter().map(|grant| grant.n).collect();
         assert_eq!(grants.iter().map(|grant| grant.number).collect::<Vec<_>>(), [1, 2]);
         assert!(n[0] > n[1] && n[1] > 100 && n.iter().sum::<u32>() <= 500_000, "{n:?}");
-        let again = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
+        let again = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
         assert!(again.is_empty(), "nobody has asked again");
 
         // A holder that has not yet received its allowance does not get a second one.
         book.apply(&Command { kind: Some(command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() })) });
         let state = book.campaigns().next().expect("it is there");
         sharing.learn(saw(0), &[report(2, 0)]);
-        assert!(sharing.grants(&pacer, state, None, None, now_ms, LIMITS).is_empty());
+        assert!(sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS).is_empty());
         let current = Some(Current { number: 1, issued: 3 });
         sharing.learn(saw(0), &[TrafficUpdate { current, newest: (1, 1), ..report(2, 0) }]);
-        assert_eq!(sharing.grants(&pacer, state, None, None, now_ms, LIMITS).len(), 1);
+        assert_eq!(sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS).len(), 1);
         assert!((sharing.own_share() - 0.5).abs() < 1e-9, "node 2 has its own");
     }
 
@@ -333,7 +333,7 @@ mod tests {
             let mut sharing = Sharing::default();
             sharing.learn(saw(10), &[report(2, 1_000)]);
             let state = book.campaigns().next().expect("it was created");
-            let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
+            let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
             assert!(grants.is_empty(), "{deliveries} at {now_ms}: {grants:?}");
             assert_eq!(sharing.refused(), [2]);
         }
@@ -351,7 +351,7 @@ mod tests {
             let (book, pacer) = campaign(deliveries);
             sharing.learn(saw(10), &[TrafficUpdate { runs_out, ..report(2, 10) }]);
             let state = book.campaigns().next().expect("it was created");
-            let grants = sharing.grants(&pacer, state, None, None, DAY_MS / 2, LIMITS);
+            let grants = sharing.grants(&pacer, state, None, None, DAY_MS / 2, ALLOWANCE_LIFE_MAX_MS);
             assert_eq!((grants.len(), sharing.refused()), expected, "{deliveries} {runs_out}");
         }
     }
@@ -373,7 +373,7 @@ mod tests {
         let now_ms = DAY_MS / 2;
         sharing.learn(saw(10), &[report(2, 20)]);
         let state = book.campaigns().next().expect("it was created");
-        let grants = sharing.grants(&pacer, state, None, None, now_ms, LIMITS);
+        let grants = sharing.grants(&pacer, state, None, None, now_ms, ALLOWANCE_LIFE_MAX_MS);
         sharing.learn(saw(0), &[TrafficUpdate { current: Some(Current { number: 1, issued: 3 }), ..report(2, 0) }]);
         let grant = command::Kind::Tick(Tick { now_ms, grants, ..Tick::default() });
         let close = CloseExpired { now_ms: DAY_MS - 1, retry_window_ms: DAY_MS, ..CloseExpired::default() };

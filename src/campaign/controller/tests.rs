@@ -8,7 +8,6 @@ use crate::{
         CloseExpired, Command, Create, GrantStatus, Kind, OptIn, Outcome, Reply, SetState, Settle, Spec, State, Tick,
         Update, command,
     },
-    score::Intent,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -83,7 +82,7 @@ impl Stage {
 }
 
 fn at(now_ms: u64) -> StepTime {
-    StepTime { now_ms, shard_time_ms: 0, today: None, open_max: crate::limits::OPEN_ALLOWANCES_MAX }
+    StepTime { now_ms, shard_time_ms: 0, today: None }
 }
 
 fn traffic(opportunities: u64) -> StepInput {
@@ -273,7 +272,7 @@ fn a_campaign_that_loses_every_candidate_stores_why() {
     let control = stage.controller.final_checkpoint(END_MS).and_then(|checkpoint| checkpoint.control);
     let main = |control: &Control| Hindrances::default().or_newer(Some(control))?.main(START_MS, START_MS + 5_000);
     let control = control.expect("has one");
-    assert_eq!((main(&control), main(&Pacer::without_hindrances(control))), (Some(LostReason::RelevanceFloor), None));
+    assert_eq!(main(&control), Some(LostReason::RelevanceFloor));
 }
 
 #[test]
@@ -437,25 +436,6 @@ fn a_waiting_claim_gets_an_allowance_without_any_other_traffic() {
     assert_eq!(stage.step(START_MS, &empty_cell(0)).grants, []);
     let grants = stage.step(START_MS + 100, &Observation { claim_waits: true, ..empty_cell(0) }).grants;
     assert_eq!(grants.iter().map(|grant| grant.holder).collect::<Vec<_>>(), [Some(LEADER)]);
-}
-
-#[test]
-fn previews_are_paced_by_the_budget_and_reserve_nothing() {
-    let value_needed = |deliveries| {
-        let mut stage = Stage::new(deliveries, START_MS);
-        let steps = [0, 1, 2].map(|second| stage.step(START_MS + second * 1_000, &previews(16)));
-        for decision in &steps {
-            assert!(decision.grants.is_empty() && decision.checkpoint.is_none() && !decision.idle);
-            assert_eq!(
-                decision.status.as_ref().and_then(|status| status.diagnosis.explanation),
-                Some(LostReason::OnlyPreviews)
-            );
-        }
-        steps[2].weights.for_intent(Intent::Preview).value_needed(PRICE_MICROS)
-    };
-    // 16 previews a second are 1,382,400 in the flight, and half of the placements are expected to bill.
-    let [tiny, half, huge] = [1, 345_600, 10_000_000].map(value_needed);
-    assert!(tiny > 1.45 && (0.9..1.1).contains(&half) && huge == 0.0, "{tiny} {half} {huge}");
 }
 
 #[test]

@@ -20,11 +20,10 @@ const PLACEMENTS_MIN: u64 = 20;
 const FIRST_LOG_MS: u64 = 5 * DAY_MS / 2;
 
 /// The reasons that can block a running campaign, in the order in which a candidate meets them.
-const ORDER: [LostReason; 21] = {
+const ORDER: [LostReason; 19] = {
     use LostReason::*;
     [
         NoTraffic,
-        OnlyPreviews,
         RelevanceFloor,
         HeldBack,
         ListenerCost,
@@ -34,7 +33,6 @@ const ORDER: [LostReason; 21] = {
         FrequencyCap,
         ListenerLimit,
         SharedTrack,
-        NoSlot,
         PromotedShare,
         SlateFull,
         NotClaimed,
@@ -179,7 +177,7 @@ impl Diagnosis {
         let is_doubtful = unreported >= 1.0 && delivered - unreported < due;
         match self.first() {
             // The owner must hear of these even before the campaign falls behind.
-            first @ Some(LostReason::NoTraffic | LostReason::OnlyPreviews | LostReason::HeldBack) => first,
+            first @ Some(LostReason::NoTraffic | LostReason::HeldBack) => first,
             first @ Some(_) if delivered < due => first,
             _ if money.is_behind() => Some(self.funnel.recovery()),
             _ if money.billed >= due || money.planned - money.billed < 2.0 => None,
@@ -337,8 +335,8 @@ mod tests {
             (funnel(100, 1, 1, &[(HeldBack, 99)]), HeldBack),
             (funnel(100, 13, 13, &[(HeldBack, 50)]), CatchingUp),
             (funnel(100, 100, 5, &[(SlateFull, 90)]), SlateFull),
-            (funnel(100, 13, 13, &[(NoSlot, 40)]), CatchingUp),
-            (funnel(100, 5, 5, &[(NoSlot, 15), (SharedTrack, 80)]), SharedTrack),
+            (funnel(100, 13, 13, &[(PromotedShare, 40)]), CatchingUp),
+            (funnel(100, 5, 5, &[(PromotedShare, 15), (SharedTrack, 80)]), SharedTrack),
             (funnel(100_000, 1, 1, &[(FrequencyCap, 250)]), FrequencyCap),
             (funnel(5, 5, 5, &[(Organic, 50)]), Organic),
             (funnel(100, 5, 5, &[(BoostCap, 95)]), BoostCap),
@@ -362,7 +360,7 @@ mod tests {
             ([5, 0, 0], &[(HeldBack, 5)], HeldBack),
             ([5, 5, 0], &[], NotClaimed),
             ([5, 5, 0], &[(SlateFull, 5)], SlateFull),
-            ([5, 0, 0], &[(NoSlot, 5)], NoSlot),
+            ([5, 0, 0], &[(PromotedShare, 5)], PromotedShare),
         ] {
             for money in [BEHIND, ON_PLAN] {
                 let diagnosis = diagnose(funnel_needing(SMALL_PER_MS, counts, lost), money);

@@ -27,7 +27,6 @@ pub struct Funnel {
     elapsed_ms: f32,
     needed: f32,
     last_traffic_ms: u64,
-    last_preview_ms: u64,
     last_take_ms: u64,
     last_billing_ms: u64,
 }
@@ -35,9 +34,6 @@ pub struct Funnel {
 impl Funnel {
     /// Counts a step. `needed_per_ms` is the rate of plays that would spend the rest of the budget in time.
     pub(crate) fn observe(&mut self, step: &StepInput, needed_per_ms: f64) {
-        if step.previews > 0 {
-            self.last_preview_ms = step.now_ms;
-        }
         if step.takes > 0 {
             self.last_take_ms = step.now_ms;
         }
@@ -67,8 +63,8 @@ impl Funnel {
 
     /// Forgets the counts, because the settings have changed.
     pub(crate) fn restart(&mut self) {
-        let Self { last_traffic_ms, last_preview_ms, last_take_ms, last_billing_ms, .. } = *self;
-        *self = Self { last_traffic_ms, last_preview_ms, last_take_ms, last_billing_ms, ..Self::default() };
+        let Self { last_traffic_ms, last_take_ms, last_billing_ms, .. } = *self;
+        *self = Self { last_traffic_ms, last_take_ms, last_billing_ms, ..Self::default() };
     }
 
     /// What can be said of a campaign that is behind its plan although no stage blocks it.
@@ -86,8 +82,7 @@ impl Funnel {
     /// Why the campaign has no traffic, if it has none.
     pub(super) fn silence(&self, now_ms: u64) -> Option<LostReason> {
         let is_recent = |at_ms: u64| at_ms > 0 && now_ms < at_ms + NO_TRAFFIC_MS;
-        let reason = if is_recent(self.last_preview_ms) { LostReason::OnlyPreviews } else { LostReason::NoTraffic };
-        (!is_recent(self.last_traffic_ms)).then_some(reason)
+        (!is_recent(self.last_traffic_ms)).then_some(LostReason::NoTraffic)
     }
 
     /// The time of the latest step with traffic, if there was one.

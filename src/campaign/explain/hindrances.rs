@@ -12,12 +12,13 @@ const KEPT: usize = 4;
 /// apart, so a pause does not show that it lacks traffic.
 const PAUSE_SHARE: f64 = 0.02;
 
-/// A checkpoint names a reason by its position here, so new reasons go to the end.
+/// A checkpoint names a reason by its position here, so new reasons go to the end. A reason that is repeated stands in
+/// for one that only older checkpoints have.
 const STORED: [LostReason; 20] = {
     use LostReason::*;
     [
         NoTraffic,
-        OnlyPreviews,
+        NoTraffic,
         RelevanceFloor,
         HeldBack,
         ListenerCost,
@@ -26,7 +27,7 @@ const STORED: [LostReason; 20] = {
         FrequencyCap,
         ListenerLimit,
         SharedTrack,
-        NoSlot,
+        SharedTrack,
         PromotedShare,
         SlateFull,
         NotClaimed,
@@ -144,8 +145,8 @@ mod tests {
 
     #[test]
     fn the_longest_reason_is_the_main_one_and_silence_counts_as_no_traffic() {
-        let many = [(NoSlot, 3), (HeldBack, 1), (Organic, 2), (BoostCap, 2), (NotBilled, 2), (NoSlot, 3)];
-        for (hours, end, expected) in [(&[][..], 5, NoTraffic), (&many, 13, NoSlot), (&many, 20, NoTraffic)] {
+        let many = [(PromotedShare, 3), (HeldBack, 1), (Organic, 2), (BoostCap, 2), (NotBilled, 2), (PromotedShare, 3)];
+        for (hours, end, expected) in [(&[][..], 5, NoTraffic), (&many, 13, PromotedShare), (&many, 20, NoTraffic)] {
             assert_eq!(hindered(hours).main(0, end * HOUR_MS), Some(expected), "{hours:?}");
         }
         assert_eq!(Hindrances { until_ms: HOUR_MS, ..Hindrances::default() }.main(0, HOUR_MS), None);
@@ -155,8 +156,8 @@ mod tests {
     fn a_checkpoint_keeps_them_and_one_of_an_earlier_release_claims_nothing() {
         let control =
             |estimates: PacingEstimates| Control { estimates: estimates.encode_to_vec(), ..Control::default() };
-        let older = hindered(&[(NoSlot, 1)]);
-        let newer = hindered(&[(NoSlot, 1), (SharedTrack, 2)]);
+        let older = hindered(&[(PromotedShare, 1)]);
+        let newer = hindered(&[(PromotedShare, 1), (SharedTrack, 2)]);
         let stored = |hindrances: Hindrances| control(hindrances.store(PacingEstimates::default()));
         assert_eq!([older.or_newer(Some(&stored(newer))), newer.or_newer(Some(&stored(older)))], [Some(newer); 2]);
         let none = Hindrances::default();

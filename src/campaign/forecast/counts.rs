@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::{
     campaign::market_code,
-    grid::{band_of, need_without_slate, step},
+    grid::{band_of, step},
     row::{Ageing, ORGANIC, ROW_BYTES, Row, WINDOWS},
     table::{PARTS, Table},
 };
@@ -19,12 +19,14 @@ use crate::{
     limits::{BOOST_CAP_DEFAULT, BOOST_CAP_MAX},
     merge::chance,
     proto::{CountedRows, CountedSource, CountedTraffic, CountedWindow, RepeatSketch, SampledSlate, SurfaceOutcomes},
-    score::{bounded, need},
+    score::need,
     slate::Organic,
     token::surface_hash,
     traffic::{HOURS, hour_of_week},
 };
 
+/// Stored counts also have the keys with lower salts, for kinds of request that no longer exist.
+const SOURCE_SALT: u64 = 3;
 /// The candidates that are counted for each request, on average. This bounds the cost of a score.
 const CANDIDATES_PER_REQUEST: f32 = 40.0;
 /// The most candidates that a node counts in a second, on average over [`DEMAND_MS`]. This bounds the cost of a busy node.
@@ -79,8 +81,6 @@ pub struct Request<'a> {
     pub slot: u32,
     /// The two letters of the market.
     pub market: [u8; 2],
-    /// Whether it asks for offers.
-    pub has_offers: bool,
     /// The hash of each candidate.
     pub tracks: &'a [u64],
     /// The relevance of each candidate, or NaN if it takes no part.
@@ -319,7 +319,6 @@ impl Counts {
         let (source, is_kept) = self.count_request(request, weight.into(), requests);
         let market = market_code(request.market);
         let cutoff = organic.cutoff();
-        let has_slate = organic.has_slate();
         let value = |relevance: f64| (relevance / typical_relevance).min(1e30) as f32;
         let mut slate = is_kept.then(|| {
             let inside = organic.slate().map(|(at, relevance)| (request.tracks[at as usize], value(relevance)));
@@ -342,10 +341,7 @@ impl Counts {
             let band = if organic.contains(position, relevance) {
                 ORGANIC
             } else {
-                let needed = match has_slate {
-                    true => need(relevance, cutoff) as f32,
-                    false => need_without_slate(bounded(relevance / typical_relevance) as f32),
-                };
+                let needed = need(relevance, cutoff) as f32;
                 if relevance.is_nan() || needed >= BOOST_CAP_MAX as f32 || request.skipped.binary_search(&track).is_ok()
                 {
                     continue;
@@ -355,7 +351,7 @@ impl Counts {
                     slate.values.push(value(relevance));
                 }
                 // Only the candidates that promotion can move say how often a cap applies.
-                if !has_slate || needed < BOOST_CAP_DEFAULT as f32 {
+                if needed < BOOST_CAP_DEFAULT as f32 {
                     candidates.add(listener, track);
                     tracks.add(track, 0);
                 }
@@ -389,16 +385,19 @@ impl Counts {
         window.weight_squares += weight * weight;
         traffic.listeners.get_or_insert_with(RepeatSketch::empty).add(request.listener, 0);
 
-        let has_slate = request.organic.has_slate();
-        let has_offers = request.has_offers;
-        let key = chance(surface_hash(request.surface), u64::from(has_slate) + 2 * u64::from(has_offers));
+        let key = chance(surface_hash(request.surface), SOURCE_SALT);
         if traffic.sources.len() >= SOURCES_MAX && !traffic.sources.contains_key(&key) {
             let smallest = traffic.sources.iter().min_by(|one, other| one.1.weight().total_cmp(&other.1.weight()));
             if let Some((&smallest, _)) = smallest {
                 traffic.sources.remove(&smallest);
             }
         }
-        let new = || CountedSource { surface: request.surface.to_owned(), has_slate, has_offers, ..Default::default() };
+        let new = || CountedSource {
+            surface: request.surface.to_owned(),
+            has_slate: true,
+            has_offers: true,
+            ..Default::default()
+        };
         let source = traffic.sources.entry(key).or_insert_with(new);
         if request.slot != 0 {
             source.slot = request.slot;

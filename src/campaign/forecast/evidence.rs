@@ -34,8 +34,6 @@ const NEW_TRACK_SHARE: f64 = 0.6;
 const REPLACEMENT_MS: u64 = 28 * DAY_MS;
 /// An assumed share weighs as much as this many observations.
 const SHARE_PRIOR: f64 = 30.0;
-/// The share of offers that a ranker is assumed to claim if it does not say where its slate ends.
-const CLAIMED_WITHOUT_SLATE: f64 = 0.5;
 /// The outcomes of the placements of about this time may still be on their way.
 const REPORTING_MS: f64 = 600_000.0;
 
@@ -65,7 +63,10 @@ impl Evidence {
     pub fn add_sources(&mut self, traffic: CountedTraffic) {
         for (key, source) in traffic.sources {
             let CountedSource { surface, slot, has_slate, has_offers, markets, slates } = source;
-            let new = CountedSource { surface, has_slate, has_offers, ..CountedSource::default() };
+            if !has_slate || !has_offers {
+                continue;
+            }
+            let new = CountedSource { surface, ..CountedSource::default() };
             let pooled = self.sources.entry(key).or_insert(new);
             pooled.slot = pooled.slot.max(slot);
             markets.into_iter().for_each(|(market, weight)| *pooled.markets.entry(market).or_default() += weight);
@@ -156,16 +157,10 @@ impl Evidence {
         pooled
     }
 
-    /// The share of a source's winning bids that become placements, and its relative variance.
-    pub(super) fn claimed_share(&self, source: &CountedSource) -> (f64, f64) {
+    /// The share of a source's winning bids that become placements.
+    pub(super) fn claimed_share(&self, source: &CountedSource) -> f64 {
         let counts = self.outcomes.get(&source.slot).copied().unwrap_or_default();
-        let share = |prior: f64| ((counts.claims + SHARE_PRIOR * prior) / (counts.offers + SHARE_PRIOR)).min(1.0);
-        match (source.has_offers, source.has_slate) {
-            (false, _) => (1.0, 0.0),
-            (true, true) => (share(1.0), 0.0),
-            // The share depends on the scores, which differ from campaign to campaign.
-            (true, false) => (share(CLAIMED_WITHOUT_SLATE), 0.05 + 0.3 * SHARE_PRIOR / (counts.offers + SHARE_PRIOR)),
-        }
+        ((counts.claims + SHARE_PRIOR) / (counts.offers + SHARE_PRIOR)).min(1.0)
     }
 
     /// The share of a source's placements that bill, and the number of placements that this rests on.

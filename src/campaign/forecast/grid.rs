@@ -1,7 +1,5 @@
 //! The scale of boosts. It has four *steps* for each doubling. A row of the counts has one *band* for each doubling.
 
-use crate::score::value_of_need;
-
 /// The steps from 0 to [`TOP`].
 pub(super) const STEPS: usize = 52;
 /// The end of the scale. It is above every boost cap.
@@ -53,13 +51,6 @@ pub(super) fn boost_for(curve: &Curve, amount: f32) -> Option<f32> {
     let step = (0..STEPS).find(|step| curve[step + 1] >= amount)?;
     let part = (amount - curve[step]) / (curve[step + 1] - curve[step]).max(f32::MIN_POSITIVE);
     Some(edge(step) + part * (edge(step + 1) - edge(step)))
-}
-
-/// The pacer's threshold for a request without a slate, written as a boost. `value` is the candidate's relevance as a
-/// multiple of the typical one. A campaign that is far behind takes every candidate, so the result stays on the scale.
-#[inline]
-pub(super) fn need_without_slate(value: f32) -> f32 {
-    (value_of_need(value.into()) as f32).min(TOP / 2.0)
 }
 
 /// For each band, the share of its candidates that a boost moves into their slates.

@@ -259,7 +259,7 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
     for one in &supply.tracks {
         let yielded = supply.yields[one.source];
         let highest = standing.highest[one.source];
-        let cap = if solver.sources[one.source].counted.has_slate { campaign.bidder.boost_cap as f32 } else { TOP };
+        let cap = campaign.bidder.boost_cap as f32;
         let [all, within_cap, reached] = [TOP, cap, highest].map(|boost| f64::from(solver.alone.of(&one.bands, boost)));
         let billed = yielded.claimed * yielded.billable;
         sums.all += all * billed;

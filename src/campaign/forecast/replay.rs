@@ -7,14 +7,10 @@ use std::collections::BTreeMap;
 use super::{
     campaign::{Bidder, Market},
     counts::draw,
-    grid::{BANDS, Bands, Reach, STEPS, band_of, need_without_slate, step},
+    grid::{BANDS, Bands, Reach, STEPS, band_of, step},
     supply::{Source, Supply},
 };
-use crate::{
-    day::DAY_MS,
-    proto::SampledSlate,
-    score::{bounded, value_of_need},
-};
+use crate::{day::DAY_MS, proto::SampledSlate};
 
 /// The candidates of each band and source whose cutoffs are measured.
 const PROBES_MAX: usize = 1_000;
@@ -42,7 +38,6 @@ pub(super) struct Bid {
 /// A sampled request at a moment of the future.
 pub(super) struct Slate {
     pub(super) source: usize,
-    has_slate: bool,
     room: usize,
     /// The summed value of the slate without promotion.
     value: f32,
@@ -65,27 +60,12 @@ pub(super) struct Replay {
     pub(super) above_floor: Vec<f64>,
 }
 
-fn need(has_slate: bool, value: f32, cutoff: f32) -> f32 {
-    match has_slate {
-        true => cutoff / value - 1.0,
-        false if cutoff <= 0.0 => need_without_slate(value),
-        false if value > cutoff => value_of_need((value - cutoff).into()) as f32,
-        false => f32::INFINITY,
-    }
+fn need(value: f32, cutoff: f32) -> f32 {
+    cutoff / value - 1.0
 }
 
-/// The value with which a candidate competes. Without a slate, it is the surplus over the campaign's threshold.
-fn strength(has_slate: bool, value: f32, boost: f32) -> f32 {
-    match has_slate {
-        true => value * (1.0 + boost),
-        false if boost > need_without_slate(value) => (value - value_of_need(boost.into()) as f32).max(1e-6),
-        false => 0.0,
-    }
-}
-
-fn outside(sampled: &SampledSlate, has_slate: bool) -> impl Iterator<Item = (u64, f32)> {
-    let candidates = sampled.tracks.iter().zip(&sampled.values).skip(sampled.organic as usize);
-    candidates.map(move |(track, value)| (*track, if has_slate { *value } else { bounded((*value).into()) as f32 }))
+fn outside(sampled: &SampledSlate) -> impl Iterator<Item = (u64, f32)> {
+    sampled.tracks.iter().copied().zip(sampled.values.iter().copied()).skip(sampled.organic as usize)
 }
 
 impl Replay {
@@ -105,12 +85,11 @@ impl Replay {
         // The source, the need, the value, the typical relevance and the weight of each probe.
         let mut probed: Vec<(usize, f32, f32, f64, usize)> = Vec::new();
         for (number, source) in sources.iter().enumerate() {
-            let has_slate = source.counted.has_slate;
-            let band = |sampled: &SampledSlate, value: f32| band_of(step(need(has_slate, value, sampled.cutoff)));
+            let band = |sampled: &SampledSlate, value: f32| band_of(step(need(value, sampled.cutoff)));
             let mut counts = [0usize; BANDS];
             let mut seen = [0usize; BANDS];
             for sampled in &source.counted.slates {
-                outside(sampled, has_slate).for_each(|(_, value)| counts[band(sampled, value)] += 1);
+                outside(sampled).for_each(|(_, value)| counts[band(sampled, value)] += 1);
             }
             for sampled in &source.counted.slates {
                 let seed = replay.slates.len() as u64;
@@ -125,9 +104,9 @@ impl Replay {
                     bidder.start_ms <= at_ms && lasts && is_targeted
                 };
                 let holders_of = |track: u64| holders.get(&track).into_iter().flatten().copied().filter(takes_part);
-                let mut slate = Slate::new(number, has_slate, sampled, |track| holders_of(track).collect());
-                for (candidate, (track, value)) in (0..).zip(outside(sampled, has_slate)) {
-                    let needed = need(has_slate, value, sampled.cutoff);
+                let mut slate = Slate::new(number, sampled, |track| holders_of(track).collect());
+                for (candidate, (track, value)) in (0..).zip(outside(sampled)) {
+                    let needed = need(value, sampled.cutoff);
                     let band = band(sampled, value);
                     slate.outside.push(value);
                     seen[band] += 1;
@@ -143,7 +122,7 @@ impl Replay {
                     }
                     for bidder in holders_of(track).take(BIDDERS_MAX) {
                         let is_admitted = bidders[bidder].admits(value, sampled.typical_relevance);
-                        let is_in_reach = !has_slate || f64::from(needed) < bidders[bidder].boost_cap;
+                        let is_in_reach = f64::from(needed) < bidders[bidder].boost_cap;
                         if bidder < campaigns && is_in_reach {
                             floors[bidder][0] += 1.0;
                             floors[bidder][1] += f32::from(is_admitted);
@@ -169,7 +148,7 @@ impl Replay {
             let mut all_probes = f32::MIN_POSITIVE;
             let mut passed_probes = 0.0f32;
             for &(source, needed, value, typical_relevance, stride) in &probed {
-                let is_in_reach = !sources[source].counted.has_slate || f64::from(needed) < bidder.boost_cap;
+                let is_in_reach = f64::from(needed) < bidder.boost_cap;
                 if is_in_reach && bidder.has_surface(sources[source].surface) {
                     all_probes += stride as f32;
                     passed_probes += if bidder.admits(value, typical_relevance) { stride as f32 } else { 0.0 };
@@ -206,15 +185,15 @@ pub(super) struct Played {
 }
 
 impl Slate {
-    fn new(source: usize, has_slate: bool, sampled: &SampledSlate, holders: impl Fn(u64) -> Vec<usize>) -> Self {
+    fn new(source: usize, sampled: &SampledSlate, holders: impl Fn(u64) -> Vec<usize>) -> Self {
         let room = sampled.room as usize;
         let length = sampled.length as usize;
         let named = sampled.tracks.iter().zip(&sampled.values).take(sampled.organic as usize);
-        let unnamed = if has_slate { length.saturating_sub(named.len()) } else { room };
+        let unnamed = length.saturating_sub(named.len());
         let mut inside: Vec<(f32, Vec<usize>)> = vec![(sampled.cutoff, Vec::new()); unnamed];
         inside.extend(named.rev().map(|(track, value)| (*value, holders(*track))));
         let value = inside.iter().map(|(value, _)| value).sum::<f32>() * (length as f32 / inside.len().max(1) as f32);
-        Self { source, has_slate, room, value, inside, outside: Vec::new(), bids: Vec::new(), probes: Vec::new() }
+        Self { source, room, value, inside, outside: Vec::new(), bids: Vec::new(), probes: Vec::new() }
     }
 
     /// Plays the round of the paid campaigns, and with two `rounds` also that of the opt-ins. `protects` returns the first
@@ -272,7 +251,7 @@ impl Slate {
             for (at, bid) in self.bids.iter().enumerate().filter(|(_, bid)| played.rounds[bid.candidate as usize] == 0)
             {
                 let (its_round, boost) = boost(bid);
-                let strength = strength(self.has_slate, self.outside[bid.candidate as usize], boost);
+                let strength = self.outside[bid.candidate as usize] * (1.0 + boost);
                 if its_round != round || boost <= 0.0 || strength <= lowest || played.withdrawn.contains(&bid.bidder) {
                     continue;
                 }
@@ -299,8 +278,7 @@ impl Slate {
                 (last_in, best_out) = (strength, best_out.max(hurdle));
             }
             played.cutoffs = [last_in.min(hurdles.get(entering).map_or(f32::INFINITY, |hurdle| hurdle.0)), best_out];
-            played.costs[usize::from(round) - 1] =
-                if self.has_slate && self.value > 0.0 { lost / self.value } else { 0.0 };
+            played.costs[usize::from(round) - 1] = if self.value > 0.0 { lost / self.value } else { 0.0 };
             played.winners.truncate(earlier + entering);
             played.round = round;
         }
@@ -313,7 +291,7 @@ impl Slate {
             round if round == played.round => played.cutoffs[1],
             _ => f32::INFINITY,
         };
-        need(self.has_slate, self.outside[candidate as usize], cutoff)
+        need(self.outside[candidate as usize], cutoff)
     }
 
     /// The boost that a bid needed.

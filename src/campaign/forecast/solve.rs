@@ -246,11 +246,10 @@ impl<'a> Solver<'a> {
         let Bidder { boost_cap, is_opt_in, .. } = self.bidders[bidder];
         let (surface, limit) = self.surfaces[source];
         let [paid, opt_ins] = state.ceilings[surface];
-        match (self.sources[source].counted.has_slate, *is_opt_in) {
-            (false, false) => boost,
-            (true, false) => (boost.min(paid.value * self.prices[bidder]) * spread).min(*boost_cap as f32),
-            (true, true) if limit.is_some() => (boost.min(opt_ins.value) * spread).min(*boost_cap as f32),
-            (_, true) => 0.0,
+        match is_opt_in {
+            false => (boost.min(paid.value * self.prices[bidder]) * spread).min(*boost_cap as f32),
+            true if limit.is_some() => (boost.min(opt_ins.value) * spread).min(*boost_cap as f32),
+            true => 0.0,
         }
     }
 
@@ -305,18 +304,16 @@ impl<'a> Solver<'a> {
                     pass.bystanders[usize::from(is_at_cap)] += weight;
                 }
             }
-            if source.counted.has_slate {
-                let taken = &mut pass.surfaces[self.surfaces[slate.source].0];
-                taken.slates += weight;
-                taken.exposed += weight * f64::from(played.exposed);
-                for round in 0..2 {
-                    taken.costs[round] += weight * f64::from(played.costs[round]);
-                    taken.displaced[round] += weight * f64::from(played.displaced[round]);
-                }
-                for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
-                    let boost = (NEED_MARGIN * slate.needed_by(bid, &played) / bid.spread).min(wanted(bid));
-                    taken.highest = taken.highest.max(boost / self.prices[bid.bidder]);
-                }
+            let taken = &mut pass.surfaces[self.surfaces[slate.source].0];
+            taken.slates += weight;
+            taken.exposed += weight * f64::from(played.exposed);
+            for round in 0..2 {
+                taken.costs[round] += weight * f64::from(played.costs[round]);
+                taken.displaced[round] += weight * f64::from(played.displaced[round]);
+            }
+            for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
+                let boost = (NEED_MARGIN * slate.needed_by(bid, &played) / bid.spread).min(wanted(bid));
+                taken.highest = taken.highest.max(boost / self.prices[bid.bidder]);
             }
         }
         Pass { reaches: needs.iter().map(|needs| needs.reach(&self.alone)).collect(), ..pass }
@@ -356,8 +353,7 @@ impl<'a> Solver<'a> {
             let (mut standing, curve) = self.standing(number, pass, state);
             let has_goal = scenario != Scenario::Unlimited || number >= self.market.asked;
             let goal = campaign.capped_plays.min(if has_goal { campaign.goal_plays } else { f64::INFINITY });
-            let has_slates = self.supplies[number].lots.iter().all(|lot| self.sources[lot.source].counted.has_slate);
-            let top = if has_slates { (2.0 * campaign.bidder.boost_cap as f32).min(TOP) } else { TOP };
+            let top = (2.0 * campaign.bidder.boost_cap as f32).min(TOP);
             let wanted = boost_for(&curve, goal as f32).unwrap_or(top).clamp(LOWEST, top);
             let before = state.boosts[number];
             // Half a step keeps rivals from overtaking each other in turns. A campaign that lacks plays takes a whole one.

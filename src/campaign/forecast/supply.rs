@@ -122,8 +122,7 @@ impl Supply {
         for one in &mut self.tracks {
             let source = &sources[one.source];
             let is_opted_in = campaign.opted_in.binary_search(&campaign.bidder.tracks[one.track]).is_ok();
-            let ceiling =
-                market.opt_in_ceilings.get(&source.surface).filter(|_| is_opted_in && source.counted.has_slate);
+            let ceiling = market.opt_in_ceilings.get(&source.surface).filter(|_| is_opted_in);
             let Some(ceiling) = ceiling else { continue };
             for (candidates, curve) in one.bands.iter_mut().zip(&alone.0) {
                 let moved = *candidates * at(curve, position(*ceiling as f32));
@@ -195,7 +194,7 @@ fn market_share(row: &TrackCounts, bidder: &Bidder, usual: f64) -> f64 {
 fn yield_of(evidence: &Evidence, source: &Source, campaign: &Campaign) -> Yield {
     /// The relative variance of a billable share that is only the owner's guess, and the placements that halve it.
     const GUESS: (f64, f64) = (0.2 * 0.2, 30.0);
-    let (claimed, variance) = evidence.claimed_share(source.counted);
+    let claimed = evidence.claimed_share(source.counted);
     let (usual, placements) =
         evidence.billable_share(source.counted, campaign.bills_impressions, campaign.expected_billable_share);
     let own = campaign.billed + campaign.unbilled;
@@ -204,7 +203,7 @@ fn yield_of(evidence: &Evidence, source: &Source, campaign: &Campaign) -> Yield 
     Yield {
         claimed,
         billable: (billed + OWN_SHARE_PRIOR * usual) / (own + OWN_SHARE_PRIOR),
-        variance: variance + GUESS.0 * GUESS.1 / (GUESS.1 + placements + own),
+        variance: GUESS.0 * GUESS.1 / (GUESS.1 + placements + own),
     }
 }
 

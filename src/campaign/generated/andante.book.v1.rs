@@ -2895,7 +2895,7 @@ pub struct CountedSource {
     /// Whether the requests say where their slate ends.
     #[prost(bool, tag = "3")]
     pub has_slate: bool,
-    /// Whether they ask for offers instead of slots.
+    /// Whether they ask for offers instead of slots. Forecasts use only the sources that have both fields set.
     #[prost(bool, tag = "4")]
     pub has_offers: bool,
     /// The weight of the requests by the two bytes of their market.
@@ -3060,9 +3060,6 @@ pub struct PacingEstimates {
     /// The placements among them (decayed).
     #[prost(double, tag = "25")]
     pub claimed: f64,
-    /// How much the campaign starves, from 0 to 1.
-    #[prost(float, tag = "26")]
-    pub hunger: f32,
     /// The tokens that an opt-in has issued, as of `last_seen_ms` (decayed).
     #[prost(float, tag = "27")]
     pub opt_in_takes: f32,

@@ -22,9 +22,6 @@ const SPELLED_OUT: u32 = 2;
 /// The same, but relevance was as callers gave it, on scales of their own.
 const RAW_RELEVANCE: u32 = 1;
 
-/// Bins of the versions that are spelled out.
-const BINS: usize = 160;
-
 pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
     let traffic = pacer.traffic.parts();
     let (billed, known) = pacer.share.counts();
@@ -53,7 +50,6 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
         last_seen_ms: pacer.last_seen_ms,
         offered: pacer.claims.offered,
         claimed: pacer.claims.claimed,
-        hunger: pacer.hunger,
         opt_in_takes: pacer.uptake.takes,
         floor_due: pacer.uptake.due,
         floor_deficit: pacer.uptake.deficit,
@@ -65,15 +61,10 @@ pub(super) fn encode(pacer: &Pacer) -> Vec<u8> {
     pacer.hindrances.store(estimates).encode_to_vec()
 }
 
-pub(super) fn without_hindrances(bytes: Vec<u8>) -> Vec<u8> {
-    match PacingEstimates::decode(bytes.as_slice()) {
-        Ok(stored) if stored.hindered_until_ms > 0 => Hindrances::default().store(stored).encode_to_vec(),
-        _ => bytes,
-    }
-}
-
-/// The same for programs that only know the version before: they would learn anew.
+/// The same estimates as feature level 2 stored them.
+#[cfg(test)]
 pub(super) fn spell_out(bytes: &[u8]) -> Vec<u8> {
+    const BINS: usize = 160;
     let Ok(mut stored) = PacingEstimates::decode(bytes) else { return bytes.into() };
     if stored.version != VERSION {
         return bytes.into();
@@ -117,9 +108,6 @@ pub(super) fn decode(pacer: &mut Pacer, bytes: &[u8]) {
     }
     if sound(&[stored.offered, stored.claimed]) {
         pacer.claims = ClaimedShare { offered: stored.offered, claimed: stored.claimed };
-    }
-    if (0.0..=1.0).contains(&stored.hunger) {
-        pacer.hunger = stored.hunger;
     }
     if sound(&[stored.gaps, stored.gaps_logarithms]) {
         pacer.gaps = Ratio { count: stored.gaps, mass: stored.gaps_logarithms };

@@ -9,7 +9,6 @@ pub struct StepInput {
     /// Now, UTC milliseconds.
     pub now_ms: u64,
     /// Candidates evaluated that the campaign was eligible for: in flight, on target, at or above the floor.
-    /// Previews do not count.
     pub opportunities: u64,
     /// Those of them that no boost could have won. This count is an estimate, and `ratios` has no sample of them.
     pub out_of_reach: u64,
@@ -17,10 +16,7 @@ pub struct StepInput {
     pub value_sum: f64,
     /// Sum of their prices in micros.
     pub price_sum_micros: f64,
-    /// The candidates of previews that would have been opportunities.
-    pub previews: u64,
-    /// Value per micro of the latest opportunities: of all, if there are no more than [`SAMPLES`]. If there were none,
-    /// these are the values of the previews.
+    /// Value per micro of the latest opportunities: of all, if there are no more than [`SAMPLES`].
     pub ratios: [f32; SAMPLES],
     /// Offers made.
     pub offered: u64,
@@ -89,25 +85,21 @@ impl StepInput {
 
     /// The valid part of `ratios`.
     pub fn samples(&self) -> &[f32] {
-        let sampled = if self.opportunities > 0 { self.within_reach() } else { self.previews };
-        &self.ratios[..sampled.min(SAMPLES as u64) as usize]
+        &self.ratios[..self.within_reach().min(SAMPLES as u64) as usize]
     }
 
     /// Adds what another node saw in the same time. Sums of money, and what is known only in total, stay as they are.
     pub fn add(&mut self, other: &StepInput) {
         // Of the samples each keeps a part as large as its part of the opportunities.
         let known = |opportunities: u64| opportunities.min(SAMPLES as u64) as usize;
-        let (mine, theirs) = match (self.opportunities, other.opportunities) {
-            (0, 0) => (self.previews, other.previews),
-            _ => (self.within_reach(), other.within_reach()),
-        };
+        let mine = self.within_reach();
+        let theirs = other.within_reach();
         let samples = known(mine + theirs);
         let kept = (samples as u64 * mine).checked_div(mine + theirs).unwrap_or(0) as usize;
         let kept = kept.max(samples - known(theirs)).min(known(mine));
         self.ratios[kept..samples].copy_from_slice(&other.ratios[..samples - kept]);
         self.opportunities += other.opportunities;
         self.out_of_reach += other.out_of_reach;
-        self.previews += other.previews;
         self.offered += other.offered;
         self.claimed += other.claimed;
         self.throttled += other.throttled;

@@ -209,7 +209,7 @@ fn a_checkpoint_is_short_and_programs_of_the_level_before_read_the_same_from_it(
         pacer.step(&idle(second, 5));
     }
     let short = pacer.checkpoint();
-    let spelled_out = Pacer::spell_out(short.clone());
+    let spelled_out = Control { estimates: estimates::spell_out(&short.estimates), ..short.clone() };
     assert!(short.estimates.len() < 600 && spelled_out.estimates.len() > 2_000, "{}", short.estimates.len());
     let [a, b] = [&short, &spelled_out].map(|control| {
         let restored = Pacer::restore(settings(), Arc::new(Shape::flat()), control);
@@ -217,7 +217,6 @@ fn a_checkpoint_is_short_and_programs_of_the_level_before_read_the_same_from_it(
         restored.checkpoint()
     });
     assert_eq!(a, b);
-    assert_eq!(Pacer::spell_out(spelled_out.clone()), spelled_out, "it is as it should be");
 }
 
 #[test]

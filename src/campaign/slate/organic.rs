@@ -7,16 +7,13 @@ use andante_machine::mutant;
 const MANY_CANDIDATES: usize = 50;
 /// A track that is this many times as relevant as the next one was put first by a rule, and not by a model.
 const PIN_RATIO: f64 = 20.0;
-/// Only tracks with this relevance count as pinned if they are most of their slate. Lower ones are rather all that a model
-/// has found for a listener, before some fillers.
-const HUGE_RELEVANCE: f64 = 1_000.0;
 
-/// What a request says about its slate. A value of 0 means that the request does not say.
+/// What a request says about its slate.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct SlateRule {
     /// The number of tracks that the caller will play.
     pub length: usize,
-    /// The lowest relevance in the organic slate, from a caller with rules of its own.
+    /// The lowest relevance in the organic slate, from a caller with rules of its own. It is 0 for other callers.
     pub cutoff: f64,
     /// Candidates down to this rank are not promoted.
     pub organic_depth: usize,
@@ -24,7 +21,7 @@ pub struct SlateRule {
     pub is_own: bool,
 }
 
-/// Sorts candidates by falling value, and equal ones by their position. The clients break ties in the same way.
+/// Sorts candidates by falling value, and equal ones by their position.
 pub(super) type Rank = (Reverse<u64>, u32);
 
 /// The bits of numbers from 0 on sort like the numbers. The addition turns -0 into 0.
@@ -58,13 +55,8 @@ impl Organic {
     /// The same with tracks that stay in the slate and count in no cost. A pinned track without a relevance ranks above all
     /// others. In a sorted slate, all pinned tracks must be of that kind, and they come first in the given order.
     pub fn with_pins(rule: SlateRule, relevances: &[f64], mut pinned: Vec<u32>) -> Self {
-        if rule == SlateRule::default() {
-            return Self::default();
-        }
         pinned.retain(|position| (*position as usize) < relevances.len());
-        if rule.length > 0 {
-            pinned.truncate(rule.length);
-        }
+        pinned.truncate(rule.length);
         let leading = pinned.iter().filter(|position| relevances[**position as usize].is_nan()).count();
         let valid = || (0..).zip(relevances).filter(|(_, relevance)| !relevance.is_nan());
         let mut ranks = Vec::with_capacity(relevances.len());
@@ -98,11 +90,6 @@ impl Organic {
         self.rule
     }
 
-    /// Whether the request says where its slate ends.
-    pub fn has_slate(&self) -> bool {
-        self.rule.length > 0 || self.rule.cutoff > 0.0
-    }
-
     /// Whether the request has as many candidates as a real ranker sends. A trial by hand has fewer.
     pub fn has_many_candidates(&self) -> bool {
         self.candidates >= MANY_CANDIDATES
@@ -110,7 +97,7 @@ impl Organic {
 
     /// The number of tracks that the caller will play.
     pub fn length(&self) -> usize {
-        if self.rule.length > 0 { self.rule.length } else { (self.pinned.len() + self.slate.len()).max(1) }
+        self.rule.length
     }
 
     /// The number of those tracks that are not pinned.
@@ -150,7 +137,7 @@ impl Organic {
 
     /// The summed relevance of the slate. If more candidates reach the caller's cutoff than it plays, their mean counts.
     pub(super) fn relevance(&self) -> f64 {
-        let from = counted_from(self.slate.len(), |at| value_of(self.slate[at]));
+        let from = if self.rule.is_own { 0 } else { counted_from(self.slate.len(), |at| value_of(self.slate[at])) };
         let counted = &self.slate[from..];
         let named: f64 = counted.iter().copied().map(value_of).sum();
         named * (self.unpinned_length().saturating_sub(from) as f64 / counted.len().max(1) as f64).min(1.0)
@@ -158,10 +145,12 @@ impl Organic {
     }
 }
 
-/// How many of a slate's most relevant tracks count in no listener cost, because they are far more relevant than the rest.
+/// How many of a sorted slate's most relevant tracks count in no listener cost, because they are far more relevant than the rest.
 /// A ranker that pins a track with a huge relevance would otherwise hide the cost of all others. `relevance` returns that
 /// of each of the `length` tracks, the highest first.
+///
+/// More than half of the slate never counts as such. Those tracks are rather all that a model has found, before some fillers.
 pub fn counted_from(length: usize, relevance: impl Fn(usize) -> f64) -> usize {
     let is_gap = |at: &usize| relevance(*at) > 0.0 && relevance(at - 1) > PIN_RATIO * relevance(*at);
-    (1..length).rfind(|at| is_gap(at) && (*at <= length / 2 || relevance(at - 1) >= HUGE_RELEVANCE)).unwrap_or(0)
+    (1..=length / 2).rfind(is_gap).unwrap_or(0)
 }

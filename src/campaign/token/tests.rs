@@ -105,17 +105,6 @@ fn an_id_opens_only_unchanged_and_in_its_cluster() {
     assert_eq!(seal_of(&keys().mint(&FIELDS_V2)), 0);
 }
 
-#[test]
-fn surfaces_that_share_the_low_bits_of_their_hashes_are_told_apart() {
-    let one = surface_hash("kids_search");
-    let other = surface_hash("autoplay_feed");
-    assert_eq!(one as u16, other as u16);
-    assert!(is_same_surface(one, one) && !is_same_surface(one, other));
-    let from_older_node = u64::from(one as u16);
-    assert!(is_same_surface(from_older_node, one) && is_same_surface(one, from_older_node));
-    assert!(!is_same_surface(from_older_node, surface_hash("radio")));
-}
-
 proptest! {
     #[test]
     fn every_field_of_versions_2_and_3_comes_back(

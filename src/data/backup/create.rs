@@ -1,6 +1,5 @@
 //! Makes a backup of a running cluster.
 
-use andante_base::feature::{LABEL_ACCESS, RESTORED_LEDGERS};
 use andante_macros::boxed;
 use std::{
     fs, io,
@@ -42,21 +41,16 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
     let prepared = dir.to_owned();
     blocking(move || prepare(&prepared)).await?;
     let begun = client.describe_cluster().await?;
-    // Below this level, a backup must stay readable for the previous program.
-    let keeps_ledgers = begun.feature_level >= RESTORED_LEDGERS;
     let shards = stream::iter(0..begun.shards).map(|shard| async move {
         let (entry, ledgers) = back_up(client, dir, shard, progress).await?;
         let dir = dir.to_owned();
-        blocking(move || entry.with_final_ledgers(&dir, if keeps_ledgers { &ledgers } else { &[] })).await
+        blocking(move || entry.with_final_ledgers(&dir, &ledgers)).await
     });
     let shards: Vec<ShardEntry> = shards.buffered(CONCURRENT_SHARDS).try_collect().await?;
     // The feature level is read after the campaigns, so that it is high enough for all of them.
     let v1::DescribeClusterResponse { cluster_id, incarnation, feature_level, settings, .. } =
         client.describe_cluster().await?;
-    let blocked = match feature_level {
-        LABEL_ACCESS.. => client.list_blocked_tracks(v1::ListBlockedTracksRequest::default()).await?.tracks,
-        _ => Vec::new(),
-    };
+    let blocked = client.list_blocked_tracks(v1::ListBlockedTracksRequest::default()).await?.tracks;
     let manifest = Manifest {
         format: FORMAT,
         cluster_id,

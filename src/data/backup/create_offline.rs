@@ -2,9 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use andante_base::{
-    backup_records, blocked::blocked_tracks_of, feature::RESTORED_LEDGERS, settings::stored::cluster_settings_of,
-};
+use andante_base::{backup_records, blocked::blocked_tracks_of, settings::stored::cluster_settings_of};
 use prost::Message as _;
 use serde::Serialize;
 
@@ -125,6 +123,6 @@ fn write(
     }
     let content = writer.content();
     writer.publish().map_err(io())?;
-    entries.extend(backup_records::entries_of_shard(&backup).filter(|_| level >= RESTORED_LEDGERS));
+    entries.extend(backup_records::entries_of_shard(&backup).filter(|_| level >= backup_records::MANIFEST_LEVEL));
     ShardEntry::new(shard.0, content, applied, backup.next_incarnation).with_final_ledgers(dir, &entries)
 }

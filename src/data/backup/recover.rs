@@ -33,6 +33,9 @@ use andante_cluster::{
     host::offline::{OfflineError, OwnWrites, ReplayLimit, ReplicaSummary, Survivors},
 };
 
+/// A book below this feature level cannot note the time that a recovery has lost.
+const JOURNAL_LEVEL: u32 = 5;
+
 /// Leader changes and clock skew delay the closing of an allowance by less than this. An allowance that is overdue for
 /// longer shows that its replica had stopped following the log.
 const CLOSE_DELAY_MAX_MS: u64 = 2 * (CLOSE_GRACE_MAX_MS + SKEW_MARGIN_MAX_MS);
@@ -242,7 +245,7 @@ impl Recovery {
             held_back: Vec::new(),
         };
         let mut books = BTreeMap::new();
-        let has_journal = feature::level(directory) >= feature::JOURNAL;
+        let has_journal = feature::level(directory) >= JOURNAL_LEVEL;
         let until_ms = env.clock.now_ms().max(latest_ms);
         for (shard, summary, machine) in found {
             let uncommitted_feed_rows = machine.feed_rows_after(summary.committed);

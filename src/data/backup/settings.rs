@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use andante_base::{
     backup_records::MANIFEST_LEVEL,
-    feature::CLUSTER_SETTINGS,
     settings::{ClusterSettings, Kind, Value},
 };
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::from_value;
 
 use andante_api::v1;
+
+/// Every manifest has the settings of this feature level.
+const FIRST_LEVEL: u32 = 2;
 
 /// The cluster's settings in a manifest. The checksum covers them as they are written, and all programs of a feature
 /// level must compute the same checksum. A setting of a later level is therefore left out below that level if it is
@@ -44,8 +46,7 @@ impl Serialize for BackupSettings {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let empty = v1::ClusterSettings::default();
         let mut written = Vec::from_iter(ClusterSettings::TABLE);
-        written
-            .retain(|setting| setting.level <= CLUSTER_SETTINGS || setting.in_api(&self.0) != setting.in_api(&empty));
+        written.retain(|setting| setting.level <= FIRST_LEVEL || setting.in_api(&self.0) != setting.in_api(&empty));
         written.sort_by_key(|setting| setting.number);
         serializer.collect_map(written.iter().map(|setting| (setting.name, setting.in_api(&self.0).ok().flatten())))
     }

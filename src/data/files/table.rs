@@ -93,7 +93,7 @@ pub enum Field {
 }
 
 impl Table {
-    /// Reads the header. The input is UTF-8 with `\n` at line ends, as [`reader`](super::text::reader) gives it.
+    /// Reads the header. The input is UTF-8 with `\n` at line ends, as [`read`](super::text::read) gives it.
     ///
     /// # Errors
     /// There is no header, or it has too many columns, or it names a column twice.

@@ -4,7 +4,7 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, Cursor, Read},
+    io::{self, BufRead, Cursor, Read},
     path::{Path, PathBuf},
 };
 
@@ -98,14 +98,6 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let mut input = utf8(Box::new(bytes)).map_err(|e| e.to_string())?;
     input.read_to_end(&mut utf8_bytes).map_err(|e| e.to_string())?;
     checked(utf8_bytes, 1)
-}
-
-/// The same for a stream: its lines as UTF-8 with `\n`, decompressed if need be. [`next_line`] reads them.
-///
-/// # Errors
-/// The input can't be read, or is something else than text.
-pub fn reader(input: impl Read + Send + 'static) -> io::Result<Box<dyn BufRead + Send>> {
-    Ok(Box::new(BufReader::new(utf8(Box::new(input))?)))
 }
 
 /// The next line without its end; `None` after the last one.
@@ -266,7 +258,7 @@ mod tests {
             let mut file = tempfile::NamedTempFile::new().expect("a file");
             file.write_all(&bytes).expect("writes");
             assert_eq!(read(file.path(), 1_000).expect("reads"), text, "variant {i}");
-            let mut stream = reader(Cursor::new(bytes)).expect("is text");
+            let mut stream = io::BufReader::new(utf8(Box::new(Cursor::new(bytes))).expect("is text"));
             let lines: Vec<String> = std::iter::from_fn(|| next_line(&mut stream).expect("is text")).collect();
             assert_eq!(lines, ["name;owner", "a;Café 🎤", "", "b;x"], "variant {i}");
         }

@@ -13,7 +13,6 @@ use andante_actor::{
 };
 use andante_api::v1::{Attention, AttentionKind, CampaignPhase, Remark};
 use andante_base::{
-    feature,
     records::DuePlays,
     work::{Job, checkpoint},
 };
@@ -192,10 +191,9 @@ impl Campaigns {
         spec.money(spec.budget_micros.saturating_sub((expected.round() as u64).saturating_mul(spec.price_micros)))
     }
 
-    /// A campaign's trouble in words, if the cluster's feature level has them.
+    /// A campaign's trouble in words.
     pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
-        let trouble =
-            self.trouble(campaign, shard, now_ms).filter(|_| self.shards.feature_level() >= feature::ATTENTION)?;
+        let trouble = self.trouble(campaign, shard, now_ms)?;
         let whole = whole(campaign);
         let share = percent::<0>;
         let hindrance = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
@@ -253,9 +251,8 @@ impl Chore for Flagger {
     async fn round(&mut self, job: &Arc<Job>) -> Result<(), String> {
         let Diagnoses { topology, campaigns, .. } = &*self.diagnoses;
         let metrics = &topology.metrics;
-        let is_on = self.diagnoses.shards.feature_level() >= feature::ATTENTION;
         let shards: Vec<&Shard> =
-            topology.shards.iter().map(|shard| &**shard).filter(|it| is_on && it.role() == Role::Leading).collect();
+            topology.shards.iter().map(|shard| &**shard).filter(|it| it.role() == Role::Leading).collect();
         let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
         if ids != self.led {
             campaigns.flags.troubles.write().retain(|(shard, ..), _| ids.contains(shard));

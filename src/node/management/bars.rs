@@ -13,7 +13,6 @@ use std::{
 
 use andante_actor::shard::{Role, Shard};
 use andante_base::{
-    feature,
     owners::{self, DEFAULTS},
     settings::stored::{SETTING, cluster_settings_of},
     work::{Job, checkpoint},
@@ -58,7 +57,7 @@ struct Restricted {
 
 impl Restricted {
     fn of(directory: &Directory, accounts: &Accounts) -> Self {
-        let has_rights = feature::level(directory) >= feature::RIGHTS && register::is_announced(directory);
+        let has_rights = register::is_announced(directory);
         let restricts_labels =
             has_rights && cluster_settings_of(directory).is_ok_and(|settings| settings.restrict_labels);
         let mut terms: Vec<(bool, String)> = Vec::new();
@@ -78,8 +77,10 @@ impl Restricted {
     fn allowed(&self, spec: &Spec) -> Allowed {
         let owner = owners::normal(&spec.owner);
         let own_tracks_only = self.by_default != self.exceptions.contains(&*owner);
-        let level = if self.has_rights { feature::RIGHTS } else { feature::REGISTER };
-        Allowed::of(level, own_tracks_only, spec.opt_in.is_some() || self.labels.contains(&*owner))
+        if !self.has_rights && !own_tracks_only {
+            return Allowed::Any;
+        }
+        Allowed::of(own_tracks_only, spec.opt_in.is_some() || self.labels.contains(&*owner))
     }
 
     fn has(&self, spec: &Spec) -> bool {
@@ -91,8 +92,8 @@ impl Restricted {
     }
 }
 
-/// The version of the terms and the settings, the feature level, and whether there is a register.
-type Basis = (u64, u32, bool);
+/// The version of the terms and the settings,  and whether there is a register.
+type Basis = (u64, bool);
 
 /// What one node knows between two rounds.
 pub(crate) struct Enforcer {
@@ -190,7 +191,7 @@ impl Enforcer {
         }
         let is_unannounced = has_tracks && !self.register.may_have_register();
         let is_idle = self.restricted.is_empty() && !has_bars && !is_unannounced;
-        if is_idle || self.led.is_empty() || self.register.shards.feature_level() < feature::REGISTER {
+        if is_idle || self.led.is_empty() {
             // Without stamps, the next round compares all restricted campaigns.
             (self.pending, self.stamps) = Default::default();
             return None;
@@ -234,7 +235,7 @@ impl Enforcer {
         let settings =
             self.register.topology.host.directory().borrow().settings.get(SETTING).map(|stored| stored.revision);
         let version = self.accounts.terms_version() + settings.unwrap_or(0);
-        (version, self.register.shards.feature_level(), self.register.may_have_register())
+        (version, self.register.may_have_register())
     }
 
     /// Whether this node's copy of the terms was behind, or lacks a shard. Bars are still set by an earlier copy while the

@@ -12,7 +12,8 @@ use tokio::time::{Duration, Instant};
 const SHARED_FOR: Duration = Duration::from_secs(30);
 /// The batches that a node shares at once. Further calls each get their own.
 const SHARED_MAX: usize = 256;
-/// A batch reserves this many times ahead what it has booked. A single write therefore reserves only its own increase.
+/// Each reservation adds an *advance* for later writes, which is this multiple of what the batch has booked so far. The
+/// first write therefore reserves only its own increase.
 const AHEAD_FACTOR: u64 = 8;
 
 /// The batches that span several calls, with their starts, by their ids.
@@ -43,7 +44,8 @@ struct Credit {
     advance: Option<Advance>,
     /// The sum of the increases that were written.
     booked_micros: u64,
-    /// It is `None` if another count could find more free credit.
+    /// The batch's latest count of the owner. It is `None` once some reserved money has stayed unused, because a new count
+    /// would then find more free credit.
     counted: Option<Counted>,
 }
 
@@ -90,7 +92,8 @@ impl Batch {
         self.with(owner, |credit| credit.booked_micros = credit.booked_micros.saturating_add(micros));
     }
 
-    /// Whether a shortage in this record is real, because the batch has counted and needs all that was reserved since.
+    /// Whether a shortage in this record is real. That is so if the batch has counted the owner, and if every reservation
+    /// since then is its own and was used. A new count would then find the same.
     pub(crate) fn is_counted(&self, record: &OwnerRecord) -> bool {
         let counted = self.with(&record.name, |credit| credit.counted);
         counted.is_some_and(|counted| counted.reserved_micros == record.reserved_micros)

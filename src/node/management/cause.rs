@@ -23,7 +23,6 @@ pub(super) fn describe(reason: LostReason, spec: &Spec) -> (Condition, &'static 
             Condition::TracksRequested,
             "that its tracks seldom come up for listeners in its markets and on its surfaces",
         ),
-        OnlyPreviews => (Condition::BillableRequests, "requests that cannot be billed"),
         RelevanceFloor if Restrictions::from(spec).floor => (Condition::RelevanceFloor, "its relevance floor"),
         RelevanceFloor => (Condition::RelevanceFloor, "that the service rates its tracks with invalid values"),
         HeldBack => (Condition::TrackQuality, "that listeners often skip its tracks"),
@@ -35,7 +34,6 @@ pub(super) fn describe(reason: LostReason, spec: &Spec) -> (Condition, &'static 
         FrequencyCap => (Condition::FrequencyCap, "its frequency cap"),
         ListenerLimit => (Condition::ListenerLimit, "that its frequency cap has too many listeners to count"),
         SharedTrack => (Condition::Price, "other campaigns for the same tracks at an equal or higher price"),
-        NoSlot => (Condition::Slots, "competition from campaigns with higher scores"),
         PromotedShare | SlateFull => (Condition::PromotedShare, "the service's limit on the share of promoted tracks"),
         NotClaimed => (Condition::OffersClaimed, "that the service's recommendations seldom choose its tracks"),
         NotReported | AwaitsMissingReports | AwaitsFirstReport => {

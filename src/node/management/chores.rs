@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_api::v1::Remark;
 use andante_base::{
+    feature::PREVIOUS_RELEASE,
     finding::Kind,
     work::{Job, Tenant},
 };
@@ -68,6 +69,9 @@ async fn keep_doing<C: Chore>(management: Arc<Management>) {
     let mut failing_since: Option<Instant> = None;
     loop {
         sleep(if failing_since.is_some() { PAUSE_AFTER_FAILURE } else { C::PAUSE }).await;
+        if management.shards.feature_level() < PREVIOUS_RELEASE {
+            continue;
+        }
         let failure = chore.round(&job).await.err();
         let mut findings = Vec::from_iter(chore.finding());
         failing_since = failure.as_ref().map(|_| failing_since.unwrap_or_else(Instant::now));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use andante_api::v1::{ReportDimension, ReportFigures, ReportRow};
 use andante_base::{
-    calendar, feature, owners,
+    calendar, owners,
     records::{OwnerCount, OwnerRecord, OwnerSpend},
 };
 use andante_campaign::{
@@ -93,13 +93,14 @@ impl Management {
             return Ok((count, record.spellings));
         }
         let today = (count.at_ms / DAY_MS) as u32;
+        // Such a record is still in the directory, until the migration gives its owner an account.
         let is_at_level_5 = record.credit_limit_micros.is_some();
         let first = if is_at_level_5 { record.first_recent_day(today) } else { record.closed_until_day };
         let owed = self.owed(&record, first, count.at_ms, deadline).await?;
         count.unspent_micros = owed.former_open_micros;
         for campaign in &campaigns {
             let Some(spec) = &campaign.spec else { continue };
-            let exposure = owed.exposures.as_ref().map(|all| all.get(&spec.name).copied().unwrap_or_default());
+            let exposure = owed.exposures.get(&spec.name).copied().unwrap_or_default();
             let open_micros = open_budget_micros(campaign, spec, exposure, count.at_ms);
             count.unspent_micros = count.unspent_micros.saturating_add(open_micros);
         }
@@ -108,7 +109,7 @@ impl Management {
             false => OwnerSpend { micros: record.closed_micros.saturating_add(owed.sum()), ..OwnerSpend::default() },
         };
         spend.uninvoiced_micros = spend.micros;
-        if !is_at_level_5 && self.has_accounts() {
+        if !is_at_level_5 {
             let balance_micros = self.balances(std::slice::from_ref(&record), deadline).await?[0];
             spend.uninvoiced_micros = spend.micros.saturating_sub(balance_micros).saturating_sub(record.paid_micros);
         }
@@ -133,20 +134,12 @@ impl Management {
         Ok(balances)
     }
 
-    /// Reads the exposure of the campaign that is to get these settings. It is `None` below feature level 7.
-    pub(crate) async fn exposure(
-        &self,
-        new: &Spec,
-        now_ms: u64,
-        deadline: Instant,
-    ) -> Result<Option<Exposure>, ReportError> {
-        if self.shards.feature_level() < feature::ONE_SUM {
-            return Ok(None);
-        }
+    /// Reads the exposure of the campaign that is to get these settings.
+    pub(crate) async fn exposure(&self, new: &Spec, now_ms: u64, deadline: Instant) -> Result<Exposure, ReportError> {
         let campaign = new.name.clone();
         let owners = vec![new.owner.clone()];
         let query = ReadReport { campaign, owners, now_ms, exposures: true, ..ReadReport::default() };
-        Ok(Some(self.reports.collect(&query, deadline).await?.exposures.remove(&new.name).unwrap_or_default()))
+        Ok(self.reports.collect(&query, deadline).await?.exposures.remove(&new.name).unwrap_or_default())
     }
 
     /// Reads what an owner owes for each day from `first` on. `verified_ms` decides which late windows are over.
@@ -161,12 +154,11 @@ impl Management {
         let last = first.max((self.topology.clock.now_ms() / DAY_MS) as u32) + DAYS_AHEAD;
         let days = Some(Days { first, last });
         let detail = ReportDimension::Day.into();
-        let exposures = self.shards.feature_level() >= feature::ONE_SUM;
         let query = ReadReport {
             owners: names_of(record),
             days,
             detail,
-            exposures,
+            exposures: true,
             now_ms: verified_ms,
             ..ReadReport::default()
         };
@@ -175,7 +167,7 @@ impl Management {
             other => unavailable(other.to_string()),
         })?;
         let former_open_micros = report.former_open_micros;
-        let exposures = exposures.then(|| std::mem::take(&mut report.exposures));
+        let exposures = std::mem::take(&mut report.exposures);
         let owed = |row: &ReportRow| Some((*calendar::period(&row.key, 0).ok()?.start(), owed_micros(row.figures?)));
         Ok(Owed {
             days: report.finish(&query).await.rows.iter().filter_map(owed).collect(),
@@ -202,8 +194,8 @@ pub(crate) struct Owed {
     pub(crate) days: Vec<(u32, i64)>,
     /// What its placements can still bill in campaigns that now belong to others.
     former_open_micros: u64,
-    /// The exposures of its present campaigns by name. They are unknown below feature level 7.
-    exposures: Option<BTreeMap<String, Exposure>>,
+    /// The exposures of its present campaigns by name.
+    exposures: BTreeMap<String, Exposure>,
 }
 
 impl Owed {

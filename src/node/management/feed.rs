@@ -115,9 +115,8 @@ impl Feed {
         command: FeedCommand,
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
-        let splits_owners = self.shards.feature_level() >= andante_base::feature::KEPT_TERMS;
-        let feeds_accounts = self.shards.feature_level() >= andante_base::feature::ONE_SUM;
-        let command = FeedCommand { now_ms: self.topology.clock.now_ms(), splits_owners, feeds_accounts, ..command };
+        let command =
+            FeedCommand { now_ms: self.topology.clock.now_ms(), splits_owners: true, feeds_accounts: true, ..command };
         let command =
             bytes::Bytes::from(proto::Command { kind: Some(proto::command::Kind::Feed(command)) }.encode_to_vec());
         let mut backoff = RETRY;

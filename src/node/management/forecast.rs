@@ -6,7 +6,7 @@ use std::{
 };
 
 use andante_actor::cell::Cell;
-use andante_base::{blocked::Blocked, feature, owners, settings::SettingsInForce, work::checkpoint};
+use andante_base::{blocked::Blocked, owners, settings::SettingsInForce, work::checkpoint};
 use andante_campaign::{
     forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Market, Outlook, Question, market_code, predict},
     goal::GoalKind,
@@ -233,8 +233,7 @@ impl Forecasts {
         tracks.dedup();
         let answering = self.collect_counts(&answering, (&tracks, 0), &mut evidence, deadline).await;
         let settings = self.cluster_settings.get();
-        let level = feature::level(&self.topology.host.directory().borrow());
-        let limit = |surface: &str| Some((surface_hash(surface), settings.limits(surface, level)?));
+        let limit = |surface: &str| Some((surface_hash(surface), settings.limits(surface)?));
         let opt_in_ceiling = |surface: u64| Some((surface, self.listener_costs.opt_in_ceiling(surface)?));
         let mut market = Market {
             now_ms: self.topology.clock.agreed_ms(),
@@ -248,7 +247,7 @@ impl Forecasts {
             week: self.week(&[]),
         };
         let directory = self.topology.host.directory().borrow().clone();
-        let has_own_counts = |node: &NodeId| level < feature::FORWARDED_COUNTS || directory.nodes.contains_key(node);
+        let has_own_counts = |node: &NodeId| directory.nodes.contains_key(node);
         let basis = Basis {
             observed_ms: evidence.observed_ms(),
             samples: evidence.samples(),

@@ -70,16 +70,12 @@ impl Lifts {
         [self.all.to_numbers(), self.paid.to_numbers(), vec![self.biased]].concat()
     }
 
-    /// A node below feature level 6 sends and reads only the first sum, and one below level 9 lacks the last number.
+    /// A node below feature level 9 lacks the last number.
     fn add_numbers(&mut self, numbers: &[f64]) {
-        match numbers.split_at(numbers.len().min(Lift::default().to_numbers().len())) {
-            (all, []) => self.add(Lift::from_numbers(all)),
-            (all, paid) => {
-                self.all += Lift::from_numbers(all);
-                self.paid += Lift::from_numbers(paid);
-                self.biased += paid.get(all.len()).unwrap_or(&0.0);
-            }
-        }
+        let (all, paid) = numbers.split_at(numbers.len().min(Lift::default().to_numbers().len()));
+        self.all += Lift::from_numbers(all);
+        self.paid += Lift::from_numbers(paid);
+        self.biased += paid.get(all.len()).unwrap_or(&0.0);
     }
 }
 

@@ -17,10 +17,8 @@ use andante_router::{Router, topology::Topology};
 use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
 use super::{
-    Backups, Campaigns, Carriers, Diagnoses, Feed, Forecasts, Register, Reports,
-    accounts::Accounts,
-    requests::{error::ApiError, opt_in::follow},
-    shard_client::ShardClient,
+    Backups, Campaigns, Carriers, Diagnoses, Feed, Forecasts, Register, Reports, accounts::Accounts,
+    requests::opt_in::follow, shard_client::ShardClient,
 };
 use crate::{
     accounts::{Closing, Migration, follow_shards},
@@ -154,14 +152,6 @@ impl Management {
             self.start_chore::<Migration>(),
             self.start_chore::<Closing>(),
         ]
-    }
-
-    /// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
-    ///
-    /// # Errors
-    /// [`ApiError::FeatureLevel`], with the command that finishes the upgrade.
-    pub fn require_level(&self, needed: u32, what: &str) -> Result<(), ApiError> {
-        ApiError::unless_level(self.shards.feature_level(), needed, what)
     }
 
     /// The key that hashes listeners for the feed and the decision log. It is created if there is none.

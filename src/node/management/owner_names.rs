@@ -10,17 +10,25 @@ use andante_cluster::ShardId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{Management, OPTIONAL_WAIT, requests::error::ApiError, shard_client::part_of};
+use crate::{Management, OPTIONAL_WAIT, ReadError, requests::error::ApiError, shard_client::part_of};
 
 /// The names that the latest search has found. A search reads the whole catalog, which a known name does not need.
 #[derive(Default)]
 pub(crate) struct OwnerNames(Mutex<BTreeSet<String>>);
 
-/// Checks the names of one call, which searches at most once. It also compares the call's new names with each other.
+/// Checks the names of one call, which searches at most once. By default it also compares the call's new names with each other.
 #[derive(Default)]
-pub(crate) struct Spelling(tokio::sync::Mutex<Option<BTreeMap<String, String>>>);
+pub(crate) struct Spelling {
+    by_lowercase: tokio::sync::Mutex<Option<BTreeMap<String, String>>>,
+    ignores_new_names: bool,
+}
 
 impl Spelling {
+    /// The check for a catalogue, whose many rights owners may never book anything.
+    pub(crate) fn of_known_owners() -> Self {
+        Self { ignores_new_names: true, ..Self::default() }
+    }
+
     /// `name` is in its normal form, and `field` is where the request has it.
     pub(crate) async fn check(
         &self,
@@ -33,7 +41,7 @@ impl Spelling {
         if name == DEFAULTS || is_known() || management.accounts.record(name).is_set_up() {
             return Ok(());
         }
-        let mut searched = self.0.lock().await;
+        let mut searched = self.by_lowercase.lock().await;
         if searched.is_none() {
             // A shard that does not answer must not stop the bookings of other shards, so this node's copy will then do.
             let _ = management.accounts.catch_up_all(part_of(deadline).min(Instant::now() + OPTIONAL_WAIT)).await;
@@ -42,6 +50,9 @@ impl Spelling {
             *management.owner_names.0.lock() = names;
         }
         let by_lowercase = searched.get_or_insert_default();
+        if self.ignores_new_names && !by_lowercase.contains_key(&name.to_lowercase()) {
+            return Ok(());
+        }
         let known = by_lowercase.entry(name.to_lowercase()).or_insert_with(|| name.to_owned());
         if known == name || is_known() {
             return Ok(());
@@ -56,6 +67,15 @@ impl Management {
     /// Refuses the name in a request's field `owner` if it is a known owner's name in another case.
     pub(crate) async fn check_spelling(&self, name: &str, deadline: Instant) -> Result<(), ApiError> {
         Box::pin(Spelling::default().check(self, "owner", name, deadline)).await
+    }
+
+    /// An owner that has terms, credit or a suspension, if there is one.
+    ///
+    /// # Errors
+    /// A shard does not answer.
+    pub async fn any_owner(&self, deadline: Instant) -> Result<Option<String>, ReadError> {
+        self.accounts.catch_up_all(deadline).await?;
+        Ok(self.owner_names(false).await.pop_first())
     }
 
     /// The names of the owners that have terms, credit or a suspension. With `all`, also those that only have a campaign, a

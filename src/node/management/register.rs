@@ -7,7 +7,7 @@ use std::{
 };
 
 use andante_base::{
-    calendar, directory_setting, feature, owners,
+    calendar, directory_setting, owners,
     work::{self, Workload, checkpoint},
 };
 use andante_campaign::{
@@ -73,9 +73,6 @@ impl Register {
 
     /// Like [`Self::may_have_register`], but it also sees tracks that were just added through another node.
     async fn may_have_register_now(&self, deadline: Instant) -> bool {
-        if self.shards.feature_level() < feature::REGISTER {
-            return false;
-        }
         let until = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
         self.may_have_register()
             || Box::pin(self.topology.host.read_directory(until)).await.is_err()
@@ -223,7 +220,7 @@ impl Register {
         Ok(page)
     }
 
-    /// Applies valid changes, and returns the result of each. The cluster must have the level [`feature::REGISTER`].
+    /// Applies valid changes, and returns the result of each.
     ///
     /// # Errors
     /// See [`WriteError`]. Repeating all changes is safe.
@@ -275,8 +272,8 @@ impl Register {
             checkpoint().await;
             let count = if work::is_yielding() { YIELDING_COMMAND_CHANGES } else { COMMAND_CHANGES };
             let (positions, changes): (Vec<usize>, _) = rest.by_ref().take(count).unzip();
-            let author = (self.shards.feature_level() >= feature::ACCOUNTS).then(|| author.to_owned());
-            let now_ms = author.as_ref().map_or(0, |_| self.topology.clock.agreed_ms());
+            let author = Some(author.to_owned());
+            let now_ms = self.topology.clock.agreed_ms();
             let month = *calendar::month((now_ms / DAY_MS) as u32).start();
             let command = Kind::Register(RegisterChange { changes, tracks_max, author, now_ms, month });
             // The command is idempotent, and a write with an id is retried while its result is unknown.

@@ -11,7 +11,6 @@ use std::{
 
 use andante_base::{
     blocked::{OwnerBlocks, TrackSet},
-    feature,
     settings::ClusterSettings,
     work::checkpoint,
 };
@@ -82,8 +81,8 @@ pub(super) struct StopKeeper {
     gained: BTreeSet<ShardId>,
     /// The keys of the campaigns to compare.
     pending: BTreeSet<u64>,
-    /// Whether a round has run. The first one compares all carriers, because nothing is noted before feature level 6.
-    has_level: bool,
+    /// Whether a round has run. The first one compares all carriers.
+    has_run: bool,
 }
 
 impl StopKeeper {
@@ -91,12 +90,12 @@ impl StopKeeper {
         let known = Causes::now(&management);
         let gained = BTreeSet::new();
         let pending = BTreeSet::new();
-        Self { management, known, gained, pending, has_level: false }
+        Self { management, known, gained, pending, has_run: false }
     }
 
     /// Notes the changed campaigns of a shard that this node leads, and whether it has just begun to lead it.
     pub(super) fn note(&mut self, shard: ShardId, is_gained: bool, changed: impl Iterator<Item = u64>) {
-        if self.has_level {
+        if self.has_run {
             self.gained.extend(is_gained.then_some(shard));
             self.pending.extend(changed);
         }
@@ -104,14 +103,13 @@ impl StopKeeper {
 
     /// Whether a round would do anything.
     pub(super) fn has_work(&self) -> bool {
-        let is_current = self.has_level && self.known.is_same(&Causes::now(&self.management));
-        self.management.shards.feature_level() >= feature::RIGHTS
-            && !(is_current && self.gained.is_empty() && self.pending.is_empty())
+        let is_current = self.has_run && self.known.is_same(&Causes::now(&self.management));
+        !(is_current && self.gained.is_empty() && self.pending.is_empty())
     }
 
     /// Corrects the stops in the shards that are `led`. A carrier stays pending if its shard does not answer.
     pub(super) async fn round(&mut self, led: &BTreeSet<ShardId>) -> Result<(), String> {
-        if !mem::replace(&mut self.has_level, true) {
+        if !mem::replace(&mut self.has_run, true) {
             self.gained.clone_from(led);
         }
         let causes = Causes::now(&self.management);

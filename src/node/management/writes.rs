@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use andante_base::{
-    feature,
+    commands,
     work::{self, checkpoint},
 };
 use andante_campaign::{
     limits::RECALL_MS,
-    proto::{self, Content, Refusal, command::Kind},
+    proto::{self, Content, Refusal, command::Kind, owner_command::Command},
     request::Asked,
     version::Version,
 };
@@ -43,7 +43,6 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<CampaignView, WriteError> {
         let asked = request.into();
-        self.check_level(&spec)?;
         if let Err(full) = self.admit_new_campaigns(1) {
             // The campaign may exist because this request created it: a retry must succeed.
             match self.campaign(&spec.name, deadline).await {
@@ -54,7 +53,7 @@ impl Campaigns {
         let shard = self.shards.shard_of(&spec.name);
         let create =
             proto::Create { request_id: asked.id.into(), spec: Some(spec), now_ms: self.topology.clock.now_ms() };
-        let reply = self.write_for_owner(shard, asked, Kind::Create(create), deadline).await?;
+        let reply = self.write_for_owner(shard, asked, Command::Create(create), deadline).await?;
         reply.campaign.map(|campaign| self.view(campaign)).ok_or(WriteError::Gone)
     }
 
@@ -66,11 +65,7 @@ impl Campaigns {
         caller: Option<&proto::Caller>,
         deadline: Instant,
     ) -> Vec<Result<(), WriteError>> {
-        let needs_higher_level = campaigns.iter().any(|(_, spec)| self.check_level(spec).is_err());
-        if self.shards.feature_level() < feature::CREATE_MANY
-            || needs_higher_level
-            || self.admit_new_campaigns(campaigns.len()).is_err()
-        {
+        if self.admit_new_campaigns(campaigns.len()).is_err() {
             let create = |(id, spec): &(String, proto::Spec)| {
                 let id = id.clone();
                 let spec = spec.clone();
@@ -109,7 +104,7 @@ impl Campaigns {
             };
             let many = proto::CreateMany {
                 campaigns: positions.iter().map(create).collect(),
-                caller: feature::caller(self.shards.feature_level(), caller),
+                caller: caller.map(commands::caller),
             };
             // Retried while the result is unknown: each of them has an id.
             let written = self.shards.write(shard, Kind::CreateMany(many), "create", deadline).await;
@@ -152,7 +147,6 @@ impl Campaigns {
         deadline: Instant,
     ) -> Result<(CampaignView, bool), WriteError> {
         let asked = request.into();
-        self.check_level(&spec)?;
         let shard = self.shards.shard_of(&spec.name);
         let budget_micros = spec.budget_micros;
         let mut backoff = RECALL_RETRY;
@@ -166,7 +160,7 @@ impl Campaigns {
                 expected_incarnation: expected.incarnation,
                 ..Default::default()
             };
-            let change = feature::settings_change(self.shards.feature_level(), update);
+            let change = commands::settings_change(update);
             let written = self.write_for_owner(shard, asked, change, deadline).await;
             let Err(WriteError::Refused { refusal: Refusal::BudgetTooLow, campaign: Some(campaign), .. }) = &written
             else {
@@ -185,20 +179,9 @@ impl Campaigns {
         Ok((view, reply.repeated))
     }
 
-    /// Refuses settings that older nodes would drop from their books.
-    fn check_level(&self, spec: &proto::Spec) -> Result<(), WriteError> {
-        let Some(setting) = feature::needed_by(spec, self.shards.feature_level()) else { return Ok(()) };
-        let finding = format!("{} needs feature level {}", setting.title(), setting.level);
-        let detail = andante_base::words::with_remedy(&finding, feature::FINISH_UPGRADE);
-        Err(WriteError::Refused { refusal: Refusal::Invalid, detail, lowest_budget_micros: 0, campaign: None })
-    }
-
     /// Recalls a campaign's unissued tokens. Returns until when to wait for them, or `None` if the recall has failed.
     /// A quarter of the time is left, so that the caller gets a refusal and not an unknown result.
     async fn recall(&self, shard: ShardId, campaign: &proto::Campaign, deadline: Instant) -> Option<Instant> {
-        if self.shards.feature_level() < feature::RECALLS {
-            return None;
-        }
         let now = Instant::now();
         let until = now + (deadline.saturating_duration_since(now) * 3 / 4).min(Duration::from_millis(RECALL_MS));
         let incarnation = campaign.incarnation;
@@ -229,7 +212,7 @@ impl Campaigns {
             expected_incarnation: expected.incarnation,
             ..Default::default()
         };
-        let change = feature::state_change(self.shards.feature_level(), set);
+        let change = commands::state_change(set);
         match self.write_for_owner(self.shards.shard_of(name), asked, change, deadline).await?.campaign {
             Some(campaign) => Ok(Some(self.view_after(campaign, deadline).await)),
             None if state == proto::State::Deleting => Ok(None),
@@ -257,11 +240,11 @@ impl Campaigns {
         &self,
         shard: ShardId,
         asked: Asked<'_>,
-        command: Kind,
+        command: Command,
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
         let content = asked.content.map(|content| Content { asked_ms: self.topology.clock.now_ms(), ..content });
-        let command = feature::owner_command(self.shards.feature_level(), content, asked.caller, command);
+        let command = commands::owner_command(content, asked.caller, command);
         self.shards.write(shard, command, asked.id, deadline).await
     }
 

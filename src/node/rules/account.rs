@@ -1,7 +1,7 @@
 //! Changes an owner's record, and makes the entry that says so. These are pure functions.
 //!
-//! `SetCreditLimit` replaces the limit *together with* the payments, and begins with no debts. The record therefore has the
-//! parts of both sums that its credit ignores. The journal's balance ignores nothing.
+//! An account from an older release can have an *offset*, which consists of payments and debts that its credit ignores.
+//! The journal's balance ignores nothing.
 
 use andante_api::{minor_unit, v1::OwnerTerms};
 use andante_base::{
@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     credit::Credit as _,
     level_5::Level5Credit as _,
-    terms::{self, NO_LIMIT},
+    terms::{self},
 };
 
 /// The key of all entries that close, round or reopen a month.
@@ -38,19 +38,11 @@ pub struct Invalid {
     pub why: String,
 }
 
-impl Invalid {
-    pub(super) fn reference_taken(micros: u64) -> Self {
-        Self { field: "reference", why: format!("belongs to an earlier payment of {}", words::amount(micros)) }
-    }
-}
-
 /// A change of one account. An entry without a time gets its time and its author when it is written.
 #[derive(Debug, Clone, Default)]
 pub struct Edit {
     /// The state, which the change updates.
     pub record: OwnerRecord,
-    /// Whether the record is in the directory, where no entries are kept.
-    pub is_in_directory: bool,
     /// The earlier entries with the key that the caller has asked for.
     pub earlier: Vec<AccountEntry>,
     /// The new entries.
@@ -154,38 +146,12 @@ impl Edit {
         self.set_terms(Some(terms));
     }
 
-    /// Replaces the credit limit together with the payments, and returns the payments that this cancels. `owed_micros` is
-    /// all that the owner owes. With `restricts_labels`, "no limit" is stored, because a label would otherwise get a limit of 0.
-    pub fn set_credit(
-        &mut self,
-        limit_micros: Option<u64>,
-        default_limit_micros: Option<i64>,
-        owed_micros: i64,
-        restricts_labels: bool,
-    ) -> u64 {
+    /// Lets the credit count all payments and all debts.
+    pub fn clear_offset(&mut self) {
         let before = self.record.clone();
-        let had_limit = before.credit_micros(default_limit_micros).is_some();
-        let record = &mut self.record;
-        if self.is_in_directory {
-            record.count = record.count.filter(|_| had_limit == limit_micros.is_some());
-            record.credit_limit_micros = limit_micros;
-            return 0;
-        }
-        match limit_micros {
-            Some(limit_micros) => {
-                record.limit_micros = Some(limit_micros.cast_signed());
-                record.ignored_paid_micros = record.paid_micros;
-                record.ignored_owed_micros = if had_limit { record.ignored_owed_micros } else { owed_micros };
-            }
-            None => {
-                record.limit_micros = (restricts_labels || default_limit_micros.is_some()).then_some(NO_LIMIT);
-                record.ignored_paid_micros = 0;
-                record.ignored_owed_micros = 0;
-            }
-        }
-        let cancelled_micros = record.ignored_paid_micros - before.ignored_paid_micros;
-        self.note("credit_limit", &before);
-        cancelled_micros.max(0).cast_unsigned()
+        self.record.ignored_paid_micros = 0;
+        self.record.ignored_owed_micros = 0;
+        self.note("terms", &before);
     }
 
     /// What the payment whose entries are in [`Edit::earlier`] counts as, after all its corrections.
@@ -200,9 +166,6 @@ impl Edit {
     /// The amount is out of range, or the reference does not fit an earlier payment.
     pub fn pay(&mut self, reference: &str, micros: u64, corrects: bool) -> Result<bool, Invalid> {
         let key = payment_key(reference);
-        if self.is_in_directory {
-            return self.record.pay_at_level_5(Payment { reference: key, micros });
-        }
         if !corrects && !self.earlier.is_empty() && mutant!(PaymentDoubled) {
             self.earlier.clear();
         }
@@ -214,7 +177,10 @@ impl Edit {
             }
             // A list of payments may be recorded again after one of them has been corrected.
             Some(first_micros) if micros == present_micros || !corrects && micros == first_micros => return Ok(true),
-            Some(_) if !corrects => return Err(Invalid::reference_taken(present_micros)),
+            Some(_) if !corrects => {
+                let why = format!("belongs to an earlier payment of {}", words::amount(present_micros));
+                return Err(Invalid { field: "reference", why });
+            }
             _ => {}
         }
         let most_micros = (MICROS_MAX + present_micros).saturating_add_signed(-self.record.paid_micros);

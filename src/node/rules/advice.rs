@@ -37,9 +37,6 @@ pub fn of_low_cap(needed: &str, limit: &str) -> String {
     format!("Raise the daily cap to at least {needed}, extend the flight, or lower the {limit}.")
 }
 
-// An opt-in has no budget, price or guardrails, so it needs other advice.
-/// The advice for an opt-in whose requests have no slate length.
-pub const OPT_IN_NO_LENGTH: &str = "Have the ranker send `slate_length` or `cutoff`.";
 /// The advice for an opt-in without a limit on listener cost.
 pub const OPT_IN_NO_LIMIT: &str =
     "Ask the operator to set `listener_cost_limit` or `surface_cost_limits`. Opt-ins bid only under a limit.";
@@ -194,11 +191,6 @@ pub fn of(condition: DeliveryCondition) -> Advice {
             "Raise the price, or choose other tracks.",
             "Raise the price, or promote other tracks.",
         ),
-        Slots => (
-            "Other tracks usually win the places for which its tracks compete.",
-            "Raise the boost cap, choose tracks that fit more listeners, or set a later last day.",
-            "Raise the boost cap, or ask the ranker's team for more slots.",
-        ),
         PromotedShare => (
             "Other tracks usually win the places for which its tracks compete.",
             "Raise the boost cap, choose tracks that fit more listeners, or set a later last day.",
@@ -219,11 +211,6 @@ pub fn of(condition: DeliveryCondition) -> Advice {
             "Its tracks come up for too few listeners to deliver the whole budget.",
             WIDEN,
             "Add tracks, markets or surfaces, extend the flight, or lower the budget.",
-        ),
-        BillableRequests => (
-            "The service's players do not ask for promotion where its tracks come up.",
-            TELL,
-            "Have the ranker request and claim offers.",
         ),
         OutcomesReported => (
             "The service has not yet reported many of its plays.",

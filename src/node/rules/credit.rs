@@ -55,7 +55,7 @@ pub struct Booking<'a> {
     /// The credit limit in the default terms.
     pub default_limit_micros: Option<i64>,
     /// The old campaign's exposure, as [`open_budget_micros`] takes it. It must be read after the latest count.
-    pub exposure: Option<Exposure>,
+    pub exposure: Exposure,
 }
 
 /// What is left of a reservation after the write for which it was made.
@@ -322,7 +322,7 @@ mod tests {
                 new: &spec(micros, NOW_MS + 1),
                 quota: 0,
                 default_limit_micros: None,
-                exposure: Some(Exposure::default()),
+                exposure: Exposure::default(),
             }
             .reserve(record, NOW_MS)
         };
@@ -344,7 +344,7 @@ mod tests {
     fn an_advance_covers_exactly_the_credit_and_ends_with_a_count_or_a_new_limit() {
         let old = campaign(spec(100, NOW_MS + DAY_MS), State::Active);
         let new = spec(130, NOW_MS + DAY_MS);
-        let exposure = Some(Exposure::default());
+        let exposure = Exposure::default();
         let raise = Booking { old: Some(&old), new: &new, quota: 0, default_limit_micros: None, exposure };
         let mut record = OwnerRecord { limit_micros: Some(3_000), ..OwnerRecord::default() };
         let count = record.begin_count(NOW_MS);
@@ -374,7 +374,7 @@ mod tests {
     fn an_extension_needs_no_credit_for_tokens_that_are_counted_but_reserves_them_again() {
         let old = campaign(spec(100, NOW_MS), State::Active);
         let new = spec(100, NOW_MS + DAY_MS);
-        let exposure = Some(Exposure { billable_micros: 50, held_back_micros: 0 });
+        let exposure = Exposure { billable_micros: 50, held_back_micros: 0 };
         for (limit_micros, expected) in [(69, None), (70, Some(120))] {
             let mut record = OwnerRecord::default();
             let count = record.begin_count(NOW_MS);
@@ -390,7 +390,7 @@ mod tests {
         let old = campaign(spec(100, NOW_MS + 1), State::Active);
         let new = spec(110, NOW_MS + DAY_MS);
         let increase = |new, counted_ms| {
-            Booking { old: Some(&old), new, quota: 0, default_limit_micros: None, exposure: Some(Exposure::default()) }
+            Booking { old: Some(&old), new, quota: 0, default_limit_micros: None, exposure: Exposure::default() }
                 .increase(NOW_MS, counted_ms)
         };
         assert_eq!([NOW_MS, NOW_MS + 1].map(|counted_ms| increase(&new, counted_ms).micros), [10, 80]);

@@ -1,19 +1,12 @@
 //! How much of its owner's credit one campaign uses, beside the plays that it has billed.
 
-use andante_campaign::{
-    limits::{ALLOWANCE_LIFE_MAX_MS, HOLD_MAX_MS},
-    proto::{Campaign, Exposure, Spec, State},
-};
+use andante_campaign::proto::{Campaign, Exposure, Spec};
 
 /// What a campaign may still bill with these settings, which are its present ones or those after an update.
 ///
-/// A running campaign counts with its unspent budget, and any other with its tokens. `exposure` is `None` below feature
-/// level 7, where every node must count as the older programs do.
-pub fn open_budget_micros(campaign: &Campaign, spec: &Spec, exposure: Option<Exposure>, at_ms: u64) -> u64 {
+/// A running campaign counts with its unspent budget, and any other with its tokens.
+pub fn open_budget_micros(campaign: &Campaign, spec: &Spec, exposure: Exposure, at_ms: u64) -> u64 {
     let unspent_micros = spec.money(spec.budget_micros.saturating_sub(campaign.settled_micros));
-    let Some(exposure) = exposure else {
-        return if is_over(campaign, spec, at_ms) { spec.money(campaign.open_micros) } else { unspent_micros };
-    };
     if !is_running(campaign, at_ms) && !campaign.state().may_place(spec.end_ms, at_ms) {
         // Late plays beyond the budget are unfunded.
         return exposure.billable_micros.min(unspent_micros);
@@ -32,21 +25,9 @@ pub fn is_extended(campaign: &Campaign, new: &Spec) -> bool {
     campaign.spec.as_ref().is_some_and(|old| new.end_ms > old.end_ms || new.late_window_ms > old.late_window_ms)
 }
 
-/// Whether a campaign with these settings can bill nothing beyond its open allowances.
-fn is_over(campaign: &Campaign, spec: &Spec, at_ms: u64) -> bool {
-    let window_ms = campaign.longest_late_window_ms.max(spec.late_window_ms);
-    let has_late_plays = window_ms > 0 && campaign.next_allowance > 1;
-    let stopped_ms = match campaign.state() {
-        State::Ended | State::Deleting if !has_late_plays => return true,
-        State::Ended | State::Deleting => spec.end_ms.min(campaign.updated_ms),
-        _ => spec.end_ms,
-    };
-    at_ms >= stopped_ms + if has_late_plays { ALLOWANCE_LIFE_MAX_MS + HOLD_MAX_MS + window_ms } else { 0 }
-}
-
 #[cfg(test)]
 mod tests {
-    use andante_campaign::day::DAY_MS;
+    use andante_campaign::{day::DAY_MS, proto::State};
 
     use super::*;
 
@@ -54,8 +35,8 @@ mod tests {
     fn a_running_campaign_counts_with_its_budget_and_any_other_with_its_tokens() {
         const END_MS: u64 = 20_000 * DAY_MS;
         let spec = Spec { budget_micros: 100, end_ms: END_MS, late_window_ms: DAY_MS, ..Spec::default() };
-        let tokens = |billable_micros| Some(Exposure { billable_micros, held_back_micros: 0 });
-        let held = Some(Exposure { billable_micros: 0, held_back_micros: 60 });
+        let tokens = |billable_micros| Exposure { billable_micros, held_back_micros: 0 };
+        let held = Exposure { billable_micros: 0, held_back_micros: 60 };
         for (state, at_ms, new_end_ms, exposure, expected) in [
             (State::Paused, END_MS - 1, END_MS, tokens(0), 70),
             (State::Ended, END_MS - 1, END_MS, tokens(8), 8),
@@ -65,8 +46,6 @@ mod tests {
             (State::Active, END_MS - 1, END_MS - 2, tokens(0), 70),
             (State::Active, END_MS - 1, END_MS, held, 10),
             (State::Active, END_MS - 1, END_MS + 1, held, 70),
-            (State::Ended, END_MS + DAY_MS, END_MS, None, 70),
-            (State::Ended, END_MS + 2 * DAY_MS, END_MS, None, 5),
         ] {
             let campaign = Campaign {
                 spec: Some(spec.clone()),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, TrackFailure, TrackUpdate};
-use andante_base::{feature, owners};
+use andante_base::owners;
 use andante_campaign::{
     book::TrackRef,
     limits::OWNER_BYTES_MAX,
@@ -54,14 +54,13 @@ pub enum Allowed {
 }
 
 impl Allowed {
-    /// What a cluster of this feature level allows a campaign, given its owner's term `own_tracks_only`. An opt-in
+    /// What a campaign may promote, given its owner's term `own_tracks_only`. An opt-in
     /// `needs_rights`, because only their holder can agree to a commission. So does the campaign of a restricted label.
-    pub fn of(level: u32, own_tracks_only: bool, needs_rights: bool) -> Self {
-        match (own_tracks_only, level >= feature::RIGHTS, needs_rights) {
-            (true, ..) => Self::Own,
-            (false, false, _) => Self::Any,
-            (false, true, false) => Self::Eligible,
-            (false, true, true) => Self::NotOfOthers,
+    pub fn of(own_tracks_only: bool, needs_rights: bool) -> Self {
+        match (own_tracks_only, needs_rights) {
+            (true, _) => Self::Own,
+            (false, false) => Self::Eligible,
+            (false, true) => Self::NotOfOthers,
         }
     }
 
@@ -277,13 +276,12 @@ mod tests {
             (track("north", Some("sample")), ["not eligible: sample"; 3]),
             (track("south", Some("secret")), ["not eligible", foreign, foreign]),
         ] {
-            let why = |level, (own_tracks_only, is_opt_in)| {
-                let bar = Allowed::of(level, own_tracks_only, is_opt_in).forbids("north", "id", track.as_ref());
+            let why = |(own_tracks_only, is_opt_in)| {
+                let bar = Allowed::of(own_tracks_only, is_opt_in).forbids("north", "id", track.as_ref());
                 bar.map(|bar| bar.why()).unwrap_or_default()
             };
             let kinds = [(false, false), (false, true), (true, false)];
-            assert_eq!(kinds.map(|kind| why(feature::RIGHTS, kind)), expected, "{track:?}");
-            assert_eq!(kinds.map(|kind| why(feature::RIGHTS - 1, kind)), ["", "", expected[2]], "{track:?}");
+            assert_eq!(kinds.map(why), expected, "{track:?}");
         }
     }
 }

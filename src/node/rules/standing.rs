@@ -31,7 +31,7 @@ pub fn usage(record: &OwnerRecord, count: &OwnerCount, default_limit_micros: Opt
 pub fn in_words(limit_micros: i64, usage: &OwnerUsage) -> String {
     let offset = match usage.offset_micros {
         0 => String::new(),
-        micros => format!(", an offset of {} from `set-credit`", signed_money(micros)),
+        micros => format!(", an offset of {}", signed_money(micros)),
     };
     format!(
         "its credit limit of {}, less a balance of {}{offset}, {} not yet invoiced and {} in open budgets",

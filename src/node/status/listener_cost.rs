@@ -16,7 +16,6 @@ struct Sum<'a> {
     shown: SurfaceCost,
     nodes_with_opt_ins: f64,
     unprotected_tracks: f64,
-    unmeasured: f64,
     displaced_share_limit: f64,
     /// The slates and the mean cost of each ranking model.
     models: BTreeMap<&'a str, (f64, f64)>,
@@ -42,7 +41,6 @@ impl<'a> Sum<'a> {
         self.unprotected_tracks += part.unprotected_tracks;
         add_to_mean(&mut shown.displaced_share, self.unprotected_tracks, part.displaced_share, part.unprotected_tracks);
         self.displaced_share_limit = self.displaced_share_limit.max(part.displaced_share_limit);
-        self.unmeasured += part.unmeasured;
         shown.is_limiting |= part.ceiling > 0.0;
         if part.opt_in_ceiling > 0.0 {
             self.nodes_with_opt_ins += 1.0;
@@ -72,12 +70,11 @@ impl<'a> Sum<'a> {
 
     fn finish(self, surface: &str) -> SurfaceCost {
         let binding_limit = self.binding_limit().to_owned();
-        let unmeasured_share = self.unmeasured / (self.unmeasured + self.shown.slates).max(f64::MIN_POSITIVE);
         let mut model_costs = BTreeMap::new();
         if self.models.len() > 1 {
             model_costs.extend(self.models.into_iter().map(|(model, (_, cost))| (model.to_owned(), cost)));
         }
-        SurfaceCost { surface: surface.into(), unmeasured_share, model_costs, binding_limit, ..self.shown }
+        SurfaceCost { surface: surface.into(), model_costs, binding_limit, ..self.shown }
     }
 }
 
@@ -120,7 +117,6 @@ mod tests {
             unprotected_tracks: 10.0,
             displaced_share: cost,
             displaced_share_limit: limit,
-            unmeasured: 5.0,
             models: vec![records::ModelCost { model: format!("m{slates}"), slates, cost }],
         };
         let nodes =
@@ -136,7 +132,6 @@ mod tests {
             opt_in_cost: 0.1875,
             opt_in_ceiling: 0.5,
             displaced_share: 0.25,
-            unmeasured_share: 0.2,
             binding_limit: "listener_cost_limit".into(),
             model_costs: [("m10".into(), 0.0), ("m30".into(), 0.5)].into(),
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use andante_base::feature::{self, PREVIOUS_RELEASE};
 use andante_base::{blocked, finding::Kind};
 use andante_cluster::{NodeId, ShardId, host::withheld_level};
 
@@ -56,6 +57,7 @@ impl Shown<'_> {
     pub(super) fn troubles(&self) -> Vec<Remark> {
         let mut troubles =
             Vec::from_iter(first(differences(self.seen.conditions).iter().map(|found| self.diverged(found))));
+        troubles.extend(self.awaited_upgrade());
         troubles.extend(self.silent_nodes());
         troubles.extend(first(
             network::broken_links(self.seen.reports, |_| true)
@@ -148,6 +150,32 @@ impl Shown<'_> {
             );
             Kind::ClockUnconfirmed.remark(text, "andante server confirm-clock")
         })
+    }
+
+    /// What a cluster waits for while its level is too low for this program.
+    fn awaited_upgrade(&self) -> Option<Remark> {
+        let level = feature::level(self.seen.directory);
+        if level >= PREVIOUS_RELEASE {
+            return None;
+        }
+        let mut awaited = Vec::new();
+        for (id, node) in self.seen.directory.members() {
+            if node.feature_level < PREVIOUS_RELEASE {
+                awaited.push(self.name(*id));
+            }
+        }
+        let state = format!("the cluster has feature level {level}, and serves nothing until");
+        if awaited.is_empty() {
+            return Some(
+                Kind::UpgradeWaits.remark(format!("{state} its upgrade is final"), "andante cluster finalize"),
+            );
+        }
+        let text = format!(
+            "{state} every node runs this program. It waits for {}. Replace a node that will not return with `andante \
+             cluster replace`",
+            awaited.join(", ")
+        );
+        Some(Kind::UpgradeWaits.remark(text, ""))
     }
 
     fn held_upgrade(&self) -> Option<Remark> {

@@ -27,7 +27,6 @@ use andante_actor::{
     cell::{Cell, HolderState},
     shard::Role,
 };
-use andante_base::feature;
 use andante_campaign::{
     controller::{schedule::CALL_EVERY_MS, sharing::TrafficUpdate},
     proto::{Holder, Shrink},
@@ -202,10 +201,8 @@ impl Exchange {
     /// Does the local work of a tick. Returns whether the node should call the leaders.
     fn begin_tick(&self) -> bool {
         let directory = self.topology.host.directory().borrow().clone();
-        let has_holders = feature::level(&directory) >= feature::HOLDERS;
         self.keep_issued(directory.nodes.len() < 2);
-        self.topology.shards.set_has_holders(has_holders);
-        if !has_holders || self.stopping.load(Ordering::Acquire) {
+        if self.stopping.load(Ordering::Acquire) {
             return false;
         }
         self.wake_expired(self.topology.clock.now_ms());

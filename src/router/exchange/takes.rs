@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use andante_base::{feature, telemetry::is_traced};
+use andante_base::telemetry::is_traced;
 use andante_cluster::NodeId;
 use andante_machine::mutant;
 use futures::{
@@ -51,15 +51,14 @@ impl SharedCalls {
     pub(crate) async fn take(
         &self,
         topology: &Arc<Topology>,
-        level: u32,
         node: NodeId,
         request: TakeRequest,
         deadline: Instant,
     ) -> Result<TakeResponse, CallError> {
-        let is_large = request.quotes.len().max(request.campaigns.len()) > TOKENS_MAX
+        let is_large = request.quotes.len() > TOKENS_MAX
             || request.history.as_ref().is_some_and(|history| history.campaigns.len() > PROMOTIONS_MAX);
         // A call can belong to only one trace.
-        if is_large || is_traced() || level < feature::SHARED_TAKES || mutant!(RpcWithoutDeadline) {
+        if is_large || is_traced() || mutant!(RpcWithoutDeadline) {
             return Box::pin(topology.links.take(node, request, deadline)).await;
         }
         let (call, position) = self.join(topology, node, request, deadline);

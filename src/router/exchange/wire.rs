@@ -15,9 +15,8 @@ use crate::{
 };
 
 /// Lost placements that cells count, with their fields.
-fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 13] {
+fn losses(seen: &mut v1::Seen) -> [(LostReason, &mut u64); 12] {
     [
-        (LostReason::NoSlot, &mut seen.lost_slots),
         (LostReason::SharedTrack, &mut seen.lost_tracks),
         (LostReason::PromotedShare, &mut seen.lost_shares),
         (LostReason::FrequencyCap, &mut seen.lost_listeners),
@@ -51,7 +50,6 @@ fn report_to_wire(
         value_sum: seen.value_sum,
         price_sum_micros: seen.price_sum_micros,
         ratios: seen.samples().to_vec(),
-        previews: seen.previews,
         offered: seen.offered,
         claimed: seen.claimed,
         takes: seen.takes,
@@ -77,7 +75,7 @@ fn report_to_wire(
         off_target: off_target.map(|off_target| match off_target {
             OffTarget::Market(market) => market.into(),
             OffTarget::Surface => Vec::new(),
-            OffTarget::NoSlate | OffTarget::NoLimit => vec![off_target.code() as u8],
+            OffTarget::NoLimit => vec![off_target.code() as u8],
         }),
         qualities_digest: 0,
         accepts_changed_qualities: true,
@@ -112,7 +110,6 @@ pub(super) fn report_from_wire(node: Holder, report: v1::CellReport) -> TrafficU
             value_sum: number_or(counts.value_sum),
             price_sum_micros: number_or(counts.price_sum_micros),
             ratios,
-            previews: counts.previews,
             offered: counts.offered,
             claimed: counts.claimed,
             takes: counts.takes,
@@ -277,7 +274,6 @@ mod tests {
                 value_sum: 1.5,
                 price_sum_micros: 8.0,
                 ratios,
-                previews: 5,
                 offered: 2,
                 claimed: 1,
                 takes: 1,
@@ -287,7 +283,7 @@ mod tests {
                 ..StepInput::default()
             },
         };
-        for off_target in [OffTarget::Market(*b"SE"), OffTarget::Surface, OffTarget::NoSlate, OffTarget::NoLimit] {
+        for off_target in [OffTarget::Market(*b"SE"), OffTarget::Surface, OffTarget::NoLimit] {
             assert_eq!(off_target_from_wire(&report_to_wire((5, 1), &report, &[], Some(off_target))), Some(off_target));
         }
         let wire = report_to_wire((5, 1), &report, &[], None);

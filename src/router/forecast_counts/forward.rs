@@ -3,7 +3,6 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use andante_base::feature;
 use andante_campaign::{
     forecast::Request,
     slate::{Organic, SlateRule},
@@ -48,7 +47,7 @@ impl Unsent {
             surface: request.surface.to_owned(),
             slot: request.slot,
             market: u16::from_be_bytes(request.market).into(),
-            has_offers: request.has_offers,
+            has_offers: true,
             tracks: request.tracks.to_vec(),
             relevances: request.relevances.to_vec(),
             typical_relevance: request.typical_relevance,
@@ -75,7 +74,7 @@ impl Counters {
             return CountResponse { is_accepted: Box::pin(self.take_over(handed)).await.is_some(), thinning: 0.0 };
         }
         let is_whole = |sample: &&SampledRequest| self.rows_max > 0 && sample.tracks.len() == sample.relevances.len();
-        for sample in samples.iter().filter(is_whole) {
+        for sample in samples.iter().filter(is_whole).filter(|sample| sample.has_offers && sample.slate_length > 0) {
             let length = sample.slate_length as usize;
             let organic_depth = sample.organic_depth as usize;
             let rule = SlateRule { length, cutoff: sample.slate_cutoff, organic_depth, is_own: sample.own_slate };
@@ -87,7 +86,6 @@ impl Counters {
                 surface: &sample.surface,
                 slot: sample.slot,
                 market: (sample.market as u16).to_be_bytes(),
-                has_offers: sample.has_offers,
                 tracks: &sample.tracks,
                 relevances: &sample.relevances,
                 typical_relevance: sample.typical_relevance,
@@ -107,8 +105,8 @@ impl Counters {
 
     /// Sends the samples of a serve-only node, until the task is aborted.
     pub async fn keep_forwarding(self: Arc<Self>, host: Arc<Host>) {
+        self.forwards.store(true, Relaxed);
         loop {
-            self.forwards.store(feature::level(&host.directory().borrow()) >= feature::FORWARDED_COUNTS, Relaxed);
             self.forward(&host).await;
             sleep(SEND_EVERY).await;
         }

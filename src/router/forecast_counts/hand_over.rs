@@ -5,7 +5,6 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use andante_base::feature;
 use andante_campaign::{
     forecast::{Counts, PARTS, ROW_BYTES},
     proto::CountedTraffic,
@@ -38,11 +37,9 @@ impl Counters {
             if directory.wait_for(|now| is_decommissioned(now, me)).await.is_err() {
                 return;
             }
-            if feature::level(&directory.borrow()) >= feature::HANDED_COUNTS {
-                self.add_fates();
-                self.forwards.store(true, Relaxed);
-                self.hand_over(&host).await;
-            }
+            self.add_fates();
+            self.forwards.store(true, Relaxed);
+            self.hand_over(&host).await;
             host.delay_removal(false);
             while is_decommissioned(&directory.borrow(), me) {
                 self.forward(&host).await;

@@ -48,8 +48,8 @@ const TRACKS_AT_ONCE: usize = 64;
 pub(crate) enum Fate {
     Offered,
     Claimed,
-    PlacedInSlot,
-    Streamed,
+    /// Nodes exchange the counts by these numbers, and 2 is no longer used.
+    Streamed = 3,
     BilledImpression,
     Skipped,
     Unused,
@@ -299,7 +299,6 @@ mod tests {
             surface: "radio",
             slot: 1,
             market: *b"SE",
-            has_offers: false,
             tracks: &[1, 1 << 63],
             relevances: &[0.5, 0.25],
             typical_relevance: 1.0,

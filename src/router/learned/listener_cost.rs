@@ -1,9 +1,6 @@
 //! The listener cost of each surface and ranking model on this node, with the ceilings that hold it at its limit.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, AtomicUsize, Ordering},
-};
+use std::sync::Arc;
 
 use andante_base::{
     metrics::Metrics,
@@ -15,7 +12,6 @@ use andante_campaign::{
     opt_in::OptInTerms,
 };
 use arc_swap::ArcSwap;
-use parking_lot::Mutex;
 
 use super::learner::Learner;
 
@@ -43,19 +39,6 @@ struct Surface {
     name: String,
     /// The oldest model comes first.
     models: ArcSwap<Vec<Arc<Model>>>,
-    /// The length of the latest measured slate.
-    slate_length: AtomicUsize,
-    /// The requests without a slate since the latest sample.
-    new_unmeasured: AtomicU64,
-    unmeasured: Mutex<Unmeasured>,
-}
-
-/// The recent requests of a surface that do not say where their slate ends.
-#[derive(Clone, Copy, Default)]
-struct Unmeasured {
-    /// Their weight, decayed until `at_ms`.
-    requests: f64,
-    at_ms: u64,
 }
 
 struct Model {
@@ -130,10 +113,6 @@ impl Surface {
                 shown.opt_in_ceiling = shown.opt_in_ceiling.max(meter.opt_in_ceiling().unwrap_or(0.0));
             }
         }
-        let mut unmeasured = self.unmeasured.lock();
-        let kept = unmeasured.requests * Recent::kept(monotonic_ms.saturating_sub(unmeasured.at_ms));
-        let requests = kept + self.new_unmeasured.swap(0, Ordering::Relaxed) as f64;
-        *unmeasured = Unmeasured { requests, at_ms: monotonic_ms };
         SurfaceCost {
             slates: all.slates,
             cost: all.mean(all.cost),
@@ -142,7 +121,6 @@ impl Surface {
             unprotected_tracks: all.tracks,
             displaced_share: all.displaced_share(),
             displaced_share_limit: as_numbers(limits)[1],
-            unmeasured: requests,
             ..shown
         }
     }
@@ -154,39 +132,15 @@ impl ListenerCosts {
         self.with_surface(source, |surface| surface.with_model(source.model, |model| model.ceilings(limits)))
     }
 
-    /// Counts a slate of this length.
-    pub(crate) fn observe(&self, source: Source, slate: SlateCost, length: usize, monotonic_ms: u64) {
+    /// Counts a slate.
+    pub(crate) fn observe(&self, source: Source, slate: SlateCost, monotonic_ms: u64) {
         let observe = |meter: &mut CostMeter| {
             meter.observe(slate, monotonic_ms);
             summary(meter, meter.limits())
         };
         self.with_surface(source, |surface| {
-            if surface.slate_length.load(Ordering::Relaxed) != length {
-                surface.slate_length.store(length, Ordering::Relaxed);
-            }
             surface.with_model(source.model, |model| model.meter.teach(observe));
         });
-    }
-
-    /// The ceiling and the usual slate length for a request that does not say where its slate ends, if its surface has
-    /// a limit and measured slates. A model without such slates follows the surface's oldest model. The request counts
-    /// as unmeasured if it `is_counted`.
-    pub(crate) fn unmeasured(
-        &self,
-        source: Source,
-        limits: Option<Limits>,
-        is_counted: bool,
-    ) -> Option<(Ceiling, usize)> {
-        let read = |surface: &Surface| {
-            surface.new_unmeasured.fetch_add(is_counted.into(), Ordering::Relaxed);
-            let models = surface.models.load();
-            let model = find(&models, source.model).or(models.first()).filter(|_| limits.is_some())?;
-            Some((model.ceilings(limits).0, surface.slate_length.load(Ordering::Relaxed)))
-        };
-        match limits {
-            Some(_) => self.with_surface(source, read),
-            None => self.0.pin().get(&source.surface_hash).and_then(read),
-        }
     }
 
     /// The highest common boost of opt-ins on the surface with this hash, if one has bid lately.
@@ -200,18 +154,12 @@ impl ListenerCosts {
         let surface = surfaces.get(&source.surface_hash).unwrap_or_else(|| {
             let (key, name) =
                 if surfaces.len() < SURFACES_MAX { (source.surface_hash, source.surface) } else { (0, OTHERS) };
-            surfaces.get_or_insert_with(key, || Surface {
-                name: name.into(),
-                models: ArcSwap::default(),
-                slate_length: AtomicUsize::new(0),
-                new_unmeasured: AtomicU64::new(0),
-                unmeasured: Mutex::default(),
-            })
+            surfaces.get_or_insert_with(key, || Surface { name: name.into(), models: ArcSwap::default() })
         });
         read(surface)
     }
 
-    /// The surfaces with recent slates, or with a limit and recent requests, sorted by name. This also updates their
+    /// The surfaces with recent slates, sorted by name. This also updates their
     /// metrics, and forgets unused surfaces. `limits` returns those of the surface with a name.
     pub(crate) fn sample(
         &self,
@@ -222,11 +170,11 @@ impl ListenerCosts {
         let mut shown = Vec::new();
         self.0.pin().retain(|_, surface| {
             let cost = surface.sample(limits(&surface.name), monotonic_ms);
-            let requests = cost.slates + if cost.limit > 0.0 { cost.unmeasured } else { 0.0 };
-            if requests >= SHOWN_SLATES {
+            let slates = cost.slates;
+            if slates >= SHOWN_SLATES {
                 shown.push(cost);
             }
-            requests >= KEPT_SLATES
+            slates >= KEPT_SLATES
         });
         shown.sort_unstable_by(|one, other| one.surface.cmp(&other.surface));
         shown.dedup_by(|one, other| one.surface == other.surface);
@@ -247,7 +195,7 @@ mod tests {
 
     fn play(costs: &ListenerCosts, source: Source, cost: f64) {
         costs.ceilings(source, LIMITS);
-        costs.observe(source, SlateCost { cost, ..SlateCost::default() }, 10, 0);
+        costs.observe(source, SlateCost { cost, ..SlateCost::default() }, 0);
     }
 
     #[test]
@@ -276,18 +224,5 @@ mod tests {
         (0..100).for_each(|number| play(&costs, radio(&number.to_string()), 0.05));
         assert!(boost("yet another") < 0.01);
         assert_eq!(costs.sample(|_| LIMITS, 0, &Metrics::new())[0].models.len(), MODELS_MAX + 1);
-    }
-
-    #[test]
-    fn a_request_without_a_slate_gets_the_ceiling_of_its_surface_and_counts_as_unmeasured() {
-        let costs = ListenerCosts::default();
-        assert_eq!(costs.unmeasured(radio("old"), LIMITS, true), None);
-        let shown = costs.sample(|_| LIMITS, 0, &Metrics::new());
-        assert_eq!((shown[0].slates, shown[0].unmeasured, shown[0].limit), (0.0, 1.0, 0.01));
-        play(&costs, radio("new"), 0.05);
-        let ceiling = costs.ceilings(radio("new"), LIMITS).0;
-        assert_eq!(costs.unmeasured(radio("old"), LIMITS, true), Some((ceiling, 10)));
-        assert_eq!(costs.unmeasured(radio("old"), None, false), None);
-        assert_eq!(costs.sample(|_| LIMITS, 0, &Metrics::new())[0].unmeasured, 2.0);
     }
 }

@@ -11,7 +11,6 @@ use andante_api::{
     STREAM_MAX_MS, placement_id,
     v1::{self, OutcomeKind, OutcomeResult, OutcomeStatus},
 };
-use andante_base::feature;
 use andante_campaign::{
     proto::{self, Kind},
     token::{Origin, TRACK_MASK, TokenDetails, TokenError, TokenFields, TokenKeys, seal_of},
@@ -41,14 +40,13 @@ impl Router {
         // The surface of each valid token that is no hold-out.
         let mut surfaces: Vec<Option<u16>> = vec![None; request.events.len()];
         let keys = self.keys.load();
-        let level = self.feature_level();
         for (i, event) in request.events.iter().enumerate() {
             match authenticate(event, &keys) {
                 Ok(outcome) => {
                     surfaces[i] = (!outcome.hold_out).then_some(outcome.surface as u16);
                     let group = groups.entry(self.topology.host.shard_of(outcome.campaign)).or_default();
                     group.positions.push(i);
-                    group.outcomes.push(feature::outcome(level, outcome));
+                    group.outcomes.push(outcome);
                 }
                 Err((status, detail)) => results[i] = result(status, detail),
             }
@@ -57,7 +55,7 @@ impl Router {
         if request.flush {
             self.collector.flush();
         }
-        let waits = request.patient && !request.flush && level >= feature::PATIENCE && patience::can_wait(deadline);
+        let waits = request.patient && !request.flush && patience::can_wait(deadline);
         let urgency = if request.flush { Urgency::Immediate } else { Urgency::Unstated };
         let settled = join_all(groups.into_iter().map(|(shard, Group { positions, outcomes })| {
             let settled = match waits {
@@ -115,7 +113,7 @@ impl Router {
             let outcome = proto::Outcome { kind: Kind::NotUsed.into(), ..outcome_of(&fields, seal_of(token)) };
             let shard = self.topology.host.shard_of(fields.campaign);
             let leader = self.topology.shards.leader(shard);
-            self.collector.post(shard, leader, feature::outcome(self.feature_level(), outcome));
+            self.collector.post(shard, leader, outcome);
         }
     }
 }

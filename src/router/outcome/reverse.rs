@@ -8,7 +8,7 @@ use andante_api::{
     placement_id,
     v1::{self, ReversalResult, ReversalStatus},
 };
-use andante_base::{feature, surface_list};
+use andante_base::{commands, surface_list};
 use andante_campaign::{
     proto::{self, OutcomeStatus},
     token::{IdError, TokenError, seal_of},
@@ -39,7 +39,7 @@ impl Router {
         }
         let surfaces = surface_list::names(&self.topology.host.directory().borrow());
         let calls = groups.into_iter().map(|(shard, Group { positions, outcomes })| {
-            let tokens = Some(feature::settle(self.feature_level(), outcomes, self.topology.clock.now_ms(), &surfaces));
+            let tokens = Some(commands::settle(outcomes, self.topology.clock.now_ms(), &surfaces));
             let reverse = proto::Reverse { tokens, reason: request.reason.clone(), author: author.into() };
             async move { (self.reverse_in(shard, reverse, positions.len(), deadline).await, positions) }
         });

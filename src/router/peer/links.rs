@@ -7,7 +7,6 @@ use andante_base::{
     telemetry::{CallSpan, Sent, continue_trace},
     work::Job,
 };
-use andante_campaign::explain::LostReason;
 use andante_cluster::env::Opaque;
 use andante_cluster::{
     NodeId,
@@ -15,7 +14,7 @@ use andante_cluster::{
 };
 use andante_machine::mutant;
 use futures::future::Either;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
     sync::Semaphore,
@@ -44,8 +43,6 @@ const BACKUPS_IN_FLIGHT: usize = 16;
 const WATCHES_IN_FLIGHT: usize = 256;
 /// Enough for a list of 1,000 campaigns with 500 tracks of 64 bytes each.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
-/// Campaigns whose losses wait for the next request. Losses of others are dropped: they only influence pacing.
-const LOSSES_MAX: usize = 1_024;
 
 fn in_flight_max(call: PeerCall) -> usize {
     match call {
@@ -107,44 +104,9 @@ impl CallError {
     }
 }
 
-/// Lost offers of another node's campaigns, which the next score request reports to it.
-#[derive(Debug, Default)]
-struct UnreportedLosses(Mutex<HashMap<u64, [u32; 3]>>);
-
-impl UnreportedLosses {
-    fn add(&self, lost: LostReason, campaigns: impl IntoIterator<Item = (u64, u32)>) {
-        let at = match lost {
-            LostReason::NoSlot => 0,
-            LostReason::PromotedShare => 1,
-            LostReason::SharedTrack => 2,
-            // The campaign's node counts these itself.
-            _ => return,
-        };
-        let mut losses = self.0.lock();
-        for (campaign, count) in campaigns {
-            if losses.len() < LOSSES_MAX || losses.contains_key(&campaign) {
-                let counts = losses.entry(campaign).or_default();
-                counts[at] = counts[at].saturating_add(count);
-            }
-        }
-    }
-
-    /// Moves them into a request.
-    fn move_into(&self, request: &mut v1::ScoreRequest) {
-        let losses = std::mem::take(&mut *self.0.lock());
-        for (campaign, [slots, shares, tracks]) in losses {
-            request.lost_campaigns.push(campaign);
-            request.lost_slots.push(slots);
-            request.lost_shares.push(shares);
-            request.lost_tracks.push(tracks);
-        }
-    }
-}
-
 struct Peer {
     permits: [Semaphore; PeerCall::ALL.len()],
     in_flight: Gauge,
-    losses: UnreportedLosses,
 }
 
 /// Calls from one node to all others.
@@ -169,19 +131,13 @@ impl Links {
     pub async fn score(
         &self,
         node: NodeId,
-        mut request: v1::ScoreRequest,
+        request: v1::ScoreRequest,
         deadline: Instant,
     ) -> Result<v1::ScoreResponse, CallError> {
-        self.call(node, PeerCall::Score, deadline, async move |peer, mut client, timeout| {
-            peer.losses.move_into(&mut request);
+        self.call(node, PeerCall::Score, deadline, async move |mut client, timeout| {
             client.score(timed(request, timeout)).await
         })
         .await
-    }
-
-    /// Adds lost offers of a node's campaigns, with their number for each campaign.
-    pub fn lost(&self, node: NodeId, lost: LostReason, campaigns: impl IntoIterator<Item = (u64, u32)>) {
-        self.peer(node).losses.add(lost, campaigns);
     }
 
     /// Takes tokens. After an error tokens may have been handed out: they stay on hold until they expire.
@@ -194,7 +150,7 @@ impl Links {
         request: v1::TakeRequest,
         deadline: Instant,
     ) -> Result<v1::TakeResponse, CallError> {
-        self.call(node, PeerCall::Take, deadline, async move |_, mut client, timeout| {
+        self.call(node, PeerCall::Take, deadline, async move |mut client, timeout| {
             client.take(timed(request, timeout)).await
         })
         .await
@@ -210,7 +166,7 @@ impl Links {
         request: v1::ReadCampaignsRequest,
         deadline: Instant,
     ) -> Result<v1::ReadCampaignsResponse, CallError> {
-        self.call(node, PeerCall::Read, deadline, async move |_, mut client, timeout| {
+        self.call(node, PeerCall::Read, deadline, async move |mut client, timeout| {
             let mut request = timed(request, timeout);
             Job::current().inspect(|job| job.name_in(request.metadata_mut()));
             client.read_campaigns(request).await
@@ -228,7 +184,7 @@ impl Links {
         request: v1::WatchCatalogRequest,
         deadline: Instant,
     ) -> Result<Streaming<v1::WatchCatalogResponse>, CallError> {
-        self.call(node, PeerCall::Watch, deadline, async move |_, mut client, _| {
+        self.call(node, PeerCall::Watch, deadline, async move |mut client, _| {
             client.watch_catalog(traced(request)).await
         })
         .await
@@ -244,7 +200,7 @@ impl Links {
         request: v1::BackUpShardRequest,
         deadline: Instant,
     ) -> Result<Streaming<v1::BackUpShardResponse>, CallError> {
-        self.call(node, PeerCall::Backup, deadline, async move |_, mut client, _| {
+        self.call(node, PeerCall::Backup, deadline, async move |mut client, _| {
             client.back_up_shard(traced(request)).await
         })
         .await
@@ -260,7 +216,7 @@ impl Links {
         request: v1::ExchangeRequest,
         deadline: Instant,
     ) -> Result<v1::ExchangeResponse, CallError> {
-        self.call(node, PeerCall::Exchange, deadline, async move |_, mut client, timeout| {
+        self.call(node, PeerCall::Exchange, deadline, async move |mut client, timeout| {
             client.exchange(timed(request, timeout)).await
         })
         .await
@@ -271,7 +227,7 @@ impl Links {
     /// # Errors
     /// See [`CallError`].
     pub async fn vitals(&self, node: NodeId, deadline: Instant) -> Result<v1::ReadVitalsResponse, CallError> {
-        self.call(node, PeerCall::Vitals, deadline, async move |_, mut client, timeout| {
+        self.call(node, PeerCall::Vitals, deadline, async move |mut client, timeout| {
             client.read_vitals(timed(v1::ReadVitalsRequest {}, timeout)).await
         })
         .await
@@ -282,7 +238,7 @@ impl Links {
         node: NodeId,
         call: PeerCall,
         deadline: Instant,
-        work: impl FnOnce(Arc<Peer>, RouterServiceClient<Channel>, Duration) -> W,
+        work: impl FnOnce(RouterServiceClient<Channel>, Duration) -> W,
     ) -> Result<T, CallError>
     where
         W: Future<Output = Result<Response<T>, Status>>,
@@ -310,7 +266,7 @@ impl Links {
             let channel = (self.dial)(node).ok_or(CallError::Unreachable)?;
             let client = RouterServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             let left = deadline.saturating_duration_since(Instant::now());
-            match timeout_at(deadline, Box::pin(work(peer.clone(), client, left))).await {
+            match timeout_at(deadline, Box::pin(work(client, left))).await {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => {
                     tracing::debug!(node, call = call.name(), %status, "a call to another node failed");
@@ -345,7 +301,6 @@ impl Links {
         let new = || Peer {
             permits: PeerCall::ALL.map(|call| Semaphore::new(in_flight_max(call))),
             in_flight: self.metrics.peer.in_flight(node),
-            losses: UnreportedLosses::default(),
         };
         self.peers.write().entry(node).or_insert_with(|| Arc::new(new())).clone()
     }
@@ -375,21 +330,15 @@ mod tests {
     use super::*;
     use v1::router_service_server::{RouterService, RouterServiceServer};
 
-    /// Never answers a score, refuses tokens, and remembers whether it received losses.
-    #[derive(Default)]
-    struct Stubborn {
-        received_losses: Arc<AtomicBool>,
-    }
+    /// Never answers a score, and refuses tokens.
+    struct Stubborn;
 
     #[tonic::async_trait]
     impl RouterService for Stubborn {
         type WatchCatalogStream = Pin<Box<dyn Stream<Item = Result<v1::WatchCatalogResponse, Status>> + Send>>;
         type BackUpShardStream = Pin<Box<dyn Stream<Item = Result<v1::BackUpShardResponse, Status>> + Send>>;
 
-        async fn score(&self, request: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
-            if request.get_ref().lost_campaigns == [5] && request.get_ref().lost_slots == [3] {
-                self.received_losses.store(true, std::sync::atomic::Ordering::SeqCst);
-            }
+        async fn score(&self, _: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
             std::future::pending().await
         }
         async fn take(&self, _: Request<v1::TakeRequest>) -> Result<Response<v1::TakeResponse>, Status> {
@@ -425,12 +374,10 @@ mod tests {
     }
 
     /// Links to one node, 2, over a pipe.
-    fn links() -> (Links, Arc<AtomicBool>) {
+    fn links() -> Links {
         let (here, there) = tokio::io::duplex(1 << 16);
-        let stubborn = Stubborn::default();
-        let received_losses = stubborn.received_losses.clone();
         let incoming = futures::stream::once(async { Ok::<_, std::io::Error>(there) });
-        tokio::spawn(Server::builder().add_service(RouterServiceServer::new(stubborn)).serve_with_incoming(incoming));
+        tokio::spawn(Server::builder().add_service(RouterServiceServer::new(Stubborn)).serve_with_incoming(incoming));
         let mut pipe = Some(here);
         let connector = tower::service_fn(move |_| {
             let pipe = pipe.take();
@@ -438,7 +385,7 @@ mod tests {
         });
         let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(connector);
         let dial: Dial = Arc::new(move |node| (node == 2).then(|| channel.clone()));
-        (Links::new(dial, Arc::new(SystemClock::default()), Arc::default()), received_losses)
+        Links::new(dial, Arc::new(SystemClock::default()), Arc::default())
     }
 
     fn soon() -> Instant {
@@ -447,7 +394,7 @@ mod tests {
 
     #[tokio::test]
     async fn errors_say_why_a_call_failed() {
-        let (links, _) = links();
+        let links = links();
         assert_eq!(links.vitals(2, soon()).await.map(|vitals| vitals.wall_ms), Ok(7));
         assert_eq!(links.take(2, v1::TakeRequest::default(), soon()).await, Err(CallError::Overloaded));
         assert_eq!(links.read(2, v1::ReadCampaignsRequest::default(), soon()).await, Err(CallError::Refused));
@@ -463,7 +410,7 @@ mod tests {
     /// Five readers of the feed make this many reads if one node leads 16 shards.
     #[tokio::test(start_paused = true)]
     async fn reads_beyond_the_limit_wait_for_a_place() {
-        let (links, _) = links();
+        let links = links();
         let reads = (0..READS_IN_FLIGHT + 16).map(|_| links.read(2, v1::ReadCampaignsRequest::default(), soon()));
         for result in join_all(reads).await {
             assert_eq!(result, Err(CallError::Refused), "this answer comes from the other node");
@@ -473,14 +420,12 @@ mod tests {
     // The paused clock advances only when all tasks wait, so the deadline cannot pass before the first call arrives.
     #[tokio::test(start_paused = true)]
     async fn calls_to_a_node_that_does_not_answer_are_limited() {
-        let (links, received_losses) = links();
-        links.lost(2, LostReason::NoSlot, [(5, 3)]);
+        let links = links();
         let in_a_moment = Instant::now() + Duration::from_millis(200);
         let calls = (0..=SCORES_IN_FLIGHT).map(|_| links.score(2, v1::ScoreRequest::default(), in_a_moment));
         let mut results = join_all(calls).await;
         assert_eq!(results.pop(), Some(Err(CallError::Overloaded)), "one more than the limit");
         assert!(results.iter().all(|result| *result == Err(CallError::Deadline)));
-        assert!(received_losses.load(std::sync::atomic::Ordering::SeqCst), "with the first call");
         let soon = Instant::now() + Duration::from_millis(5);
         assert_eq!(
             links.score(2, v1::ScoreRequest::default(), soon).await,

@@ -103,10 +103,10 @@ impl SlateCall {
         }
     }
 
-    /// The position of each pinned track, or `None` if it is not in the caller's slate.
-    pub fn pinned_positions(&self) -> impl Iterator<Item = Option<usize>> {
+    /// The positions of the pinned tracks that are in the caller's slate.
+    pub(super) fn pinned_positions(&self) -> impl Iterator<Item = usize> {
         let slate = || self.score.tracks.iter().take(self.score.fields.slate_length as usize);
-        self.pinned_track_ids.iter().map(track_key).map(move |pinned| slate().position(|track| *track == pinned))
+        self.pinned_track_ids.iter().map(track_key).filter_map(move |pinned| slate().position(|track| *track == pinned))
     }
 }
 
@@ -272,17 +272,16 @@ mod tests {
         let candidates = prop::collection::vec((text(), prop_oneof![Just(0.0), -1.0..1e7f64]), 0..20);
         let history = prop::option::of(prop::collection::vec(any::<(u16, u64)>(), 0..20));
         (text(), candidates, history, any::<(bool, u64, bool)>()).prop_map(
-            |(model, candidates, history, (is_packed, hold_ms, offers))| {
+            |(model, candidates, history, (is_packed, number, offers))| {
                 let history = history.map(|entries| {
                     let (campaigns, times_ms) = entries.into_iter().map(|(name, ms)| (name.to_string(), ms)).unzip();
-                    v1::PromotionHistory { campaigns, times_ms, keeps_measured: hold_ms % 2 == 0 }
+                    v1::PromotionHistory { campaigns, times_ms, keeps_measured: number % 2 == 0 }
                 });
-                let slate_length = hold_ms as u32;
-                let cutoff = (hold_ms % 3) as f64;
+                let slate_length = number as u32;
+                let cutoff = (number % 3) as f64;
                 let skipped_track_ids = vec![model.clone(); usize::from(offers)];
                 let request = v1::ScoreRequest {
                     model,
-                    hold_ms,
                     offers,
                     slate_length,
                     cutoff,

@@ -74,10 +74,6 @@ impl<'a> Candidates<'a> {
         self.len() - self.repeats.len()
     }
 
-    pub(super) fn is_packed(&self) -> bool {
-        self.call.is_packed()
-    }
-
     /// The positions of the tracks whose relevances are negative or NaN, the highest first. They fill a sorted slate
     /// that would otherwise be too short. A ranker that sends negative logits by mistake thus still gets its own order.
     pub(super) fn below_range(&self) -> impl Iterator<Item = u32> {

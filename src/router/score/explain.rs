@@ -7,7 +7,7 @@ use andante_actor::{
     cell::{BidContext, Cell, Standing},
 };
 use andante_api::v1::{self, DecisionReason};
-use andante_campaign::{goal::GoalKind, merge::Bid, score::Intent};
+use andante_campaign::{goal::GoalKind, merge::Bid};
 
 use super::{scoring::Scoring, winners::Placing};
 use crate::topology::Entry;
@@ -49,8 +49,6 @@ pub(super) fn decided<'a, L: AsRef<[Entry]>>(
             // The catalog may still list a campaign for a track that it no longer contains.
             if reason != DecisionReason::Unspecified {
                 let (steady_score, relevance_needed) = steady(scoring, placing, position, cell);
-                // A winner has the score of its quote already.
-                let score = if reason == DecisionReason::Promoted { score } else { scoring.shown_score(cell, score) };
                 decisions.push(Decided { position, cell, reason, score, steady_score, relevance_needed });
             }
         }
@@ -95,9 +93,8 @@ fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Ce
     if is_opt_in && query.opt_ins.terms().is_err() {
         return (0.0, f64::MAX);
     }
-    let Some(awarded) = &placing.awarded else { return cell.steady_bid(query, scoring.context, (track, relevance)) };
     let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
-    let context = BidContext { cutoff: standing(&awarded.contest, position as u32).cutoff, ..scoring.context };
+    let context = BidContext { cutoff: standing(&placing.awarded.contest, position as u32).cutoff, ..scoring.context };
     let (score, needed) = cell.steady_bid(query, context, (track, relevance));
     (if scoring.organic.contains(position as u32, relevance) { 0.0 } else { score }, needed)
 }
@@ -127,22 +124,21 @@ fn known_decisions<L>(
     winners: &[Bid],
     losers: &[Loser],
 ) -> BTreeMap<(u32, u64), (DecisionReason, f64)> {
-    let intent = scoring.query.intent;
     let with_score = |bid: &Bid, reason| ((bid.candidate, bid.campaign), (reason, bid.score));
     let mut known = BTreeMap::new();
     known.extend(scoring.refusals.iter().map(|&(candidate, campaign, reason)| ((candidate, campaign), (reason, 0.0))));
     known.extend(
         losers.iter().map(|&Loser { candidate, campaign, reason, score }| ((candidate, campaign), (reason, score))),
     );
-    known.extend(placing.bids.iter().map(|bid| match intent {
-        Intent::Preview => with_score(bid, DecisionReason::Outbid),
-        // A bid that neither wins nor loses got no token.
-        Intent::Slots | Intent::Offers => ((bid.candidate, bid.campaign), (DecisionReason::NoAllowance, 0.0)),
-    }));
-    known.extend(placing.selection.losers().map(|loser| {
-        let is_outbid = placing.selection.is_taken(loser);
-        with_score(loser, if is_outbid { DecisionReason::Outbid } else { DecisionReason::NoSlot })
-    }));
+    // A winner of the last contest that is not played got no token.
+    known.extend(
+        placing
+            .awarded
+            .contest
+            .winners
+            .iter()
+            .map(|bid| ((bid.candidate, bid.campaign), (DecisionReason::NoAllowance, 0.0))),
+    );
     known.extend(winners.iter().map(|winner| with_score(winner, DecisionReason::Promoted)));
     known
 }
@@ -164,7 +160,7 @@ pub(super) fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::NoAllowance => "the campaign is waiting for its next allowance",
         DecisionReason::Outbid => "another campaign got the track",
         DecisionReason::NoSlot => {
-            "candidates with higher scores filled the slots or the promoted share, or the campaign would displace its own track"
+            "candidates with higher scores filled the promoted share, or the campaign would displace its own track"
         }
         DecisionReason::HeldBack => "the track is held back, because listeners skip it far more often than is usual",
         DecisionReason::ListenerLimit => {
@@ -177,7 +173,6 @@ pub(super) fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::ListenerCap => "the listener has had the most promoted tracks that the cluster allows",
         DecisionReason::Skipped => "the listener has skipped the track",
         DecisionReason::BoostCap => "even the boost cap would not move the track into the slate",
-        DecisionReason::NoSlateLength => "opt-ins bid only in requests with a slate length or a cutoff",
         DecisionReason::OwnOptIn => "an opt-in of the same owner moves the track into the slate",
         DecisionReason::NoCostLimit => "opt-ins bid only on surfaces with a limit on listener cost",
         DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",

@@ -1,35 +1,21 @@
-//! The part of a request that other nodes answer. It gets the tokens of winners whose campaigns have none here, with one
-//! call to each node in a round.
+//! The part of a request that other nodes answer.
 //!
-//! Before that, nodes are asked for the bids of shards that this node cannot score. Those are the shards without a known
-//! leader, and all foreign shards while the cluster has nodes of feature level 2. No token is asked for twice. A token whose
-//! reply is lost stays on hold until it expires.
+//! It asks them for the bids of the shards that this node cannot score, and then for the tokens of winners whose campaigns
+//! have none here. A token whose reply is lost stays on hold until it expires.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    future::Future,
-    iter::repeat,
-};
+use std::{collections::BTreeMap, future::Future};
 
-use andante_actor::cell::PricedScore;
-use andante_api::v1::{ClaimStatus, MissingReason};
+use andante_api::v1::MissingReason;
 use andante_base::work::Counted;
-use andante_campaign::{explain::LostReason, guardrails::History, key_hash::KeyState, merge::Bid, score::Intent};
+use andante_campaign::merge::{Bid, chance};
 use andante_cluster::{NodeId, ShardId};
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Duration, Instant};
 
-use super::{
-    local::Found,
-    measure::Reply,
-    scoring::{Scoring, to_bid},
-    winners::Placing,
-};
+use super::{local::Found, measure::Reply, scoring::Scoring, winners::Placing};
 use crate::{
-    exchange::Carried,
     peer::{CallError, v1 as peer},
     router::Router,
-    tokens::{Token, history_for_peer},
     topology::{Entry, Route, ShardSet, TrackEntries},
 };
 
@@ -37,10 +23,6 @@ use crate::{
 const RESERVE_PART: u32 = 8;
 const RESERVE_MIN: Duration = Duration::from_micros(200);
 const RESERVE_MAX: Duration = Duration::from_millis(5);
-/// The time left divided by this is reserved for taking tokens, if any are requested. Containers with a CPU limit, and
-/// machines that share their CPUs, may pause for a tenth of a second: of the default deadline, bids get more than
-/// that.
-const TAKES_PART: u32 = 4;
 
 /// The part of a request for one node.
 #[derive(Default)]
@@ -65,7 +47,6 @@ type NodeShards = BTreeMap<NodeId, ShardSet>;
 struct FanOut<'a> {
     router: &'a Router,
     scoring: Scoring<'a, TrackEntries>,
-    bids: Vec<Bid>,
     /// Where each shard was scored; a shard without a route was scored on this node.
     routes: BTreeMap<ShardId, Route>,
     /// Shards that were requested twice.
@@ -81,28 +62,19 @@ impl Router {
         permit: Option<Counted<'_>>,
         deadline: Instant,
     ) -> R {
-        let has_slots = scoring.query.intent == Intent::Slots;
-        let (bids, routes, retried) = Default::default();
-        let mut fan_out = FanOut { router: self, scoring, bids, routes, retried };
+        let mut fan_out = FanOut { router: self, scoring, routes: BTreeMap::new(), retried: ShardSet::default() };
         let now = Instant::now();
         let left = deadline.saturating_duration_since(now);
         let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
         let mut placing = match found {
             Found::Winners(placing) => *placing,
-            Found::Bids(bids) => {
-                let for_takes =
-                    if has_slots { until.saturating_duration_since(now) / TAKES_PART } else { Duration::ZERO };
-                fan_out.bids = bids;
-                fan_out.collect_bids(until - for_takes).await;
-                Placing::new(&fan_out.scoring, std::mem::take(&mut fan_out.bids))
+            Found::Bids => {
+                fan_out.collect_bids(until).await;
+                Placing::new(&fan_out.scoring)
             }
         };
         drop(permit);
-        if has_slots {
-            fan_out.fill_slots(&mut placing, until).await;
-        } else {
-            fan_out.claim_winners(&mut placing, deadline).await;
-        }
+        fan_out.claim_winners(&mut placing, deadline).await;
         let FanOut { scoring, routes, .. } = fan_out;
         self.finish(scoring, placing, |entry| route(&routes, entry) != Route::Local)
     }
@@ -155,12 +127,11 @@ impl<'a> FanOut<'a> {
                 listener: self.scoring.query.listener,
                 surface: self.scoring.query.surface,
                 market: self.scoring.query.market.to_vec(),
-                placing: self.scoring.query.intent != Intent::Preview,
-                offers: self.scoring.query.intent == Intent::Offers,
+                placing: !self.scoring.query.is_dry_run,
+                offers: !self.scoring.query.is_dry_run,
                 typical_relevance: self.scoring.query.typical_relevance,
                 seed: self.scoring.query.seed,
-                cutoff: context.has_slate.then_some(context.cutoff),
-                slot_cutoff: context.cutoff,
+                cutoff: Some(context.cutoff),
                 has_choice: context.has_choice,
                 has_history: self.scoring.query.history.is_some(),
                 ceiling: context.ceiling.boost,
@@ -238,160 +209,45 @@ impl<'a> FanOut<'a> {
     /// Takes a node's bids, if they are valid: of shards requested there, of campaigns in the catalog.
     fn take_bids(&mut self, node: NodeId, part: &NodePart, response: &peer::ScoreResponse) {
         let bids = response.candidates.iter().zip(&response.campaigns).zip(&response.scores);
-        // Older nodes don't send them.
-        let prices = response.prices_micros.iter().copied().chain(repeat(0));
-        for (((candidate, campaign), score), price_micros) in bids.zip(prices) {
+        for (((candidate, campaign), score), &price_micros) in bids.zip(&response.prices_micros) {
             let Some(candidate) = part.candidates.get(*candidate as usize) else { continue };
             let entries = self.scoring.entries(*candidate as usize);
             let Ok(position) = entries.binary_search_by_key(campaign, Entry::key) else { continue };
             let cell = entries[position].cell.clone();
-            let priced = PricedScore { score: *score, price_micros };
             let query = &self.scoring.query;
-            let bid = to_bid(query, (*candidate, position as u32), *campaign, priced);
+            let bid = Bid {
+                candidate: *candidate,
+                entry: position as u32,
+                campaign: *campaign,
+                score: *score,
+                price_micros,
+                chance: chance(query.seed, *campaign),
+            };
             // The other node has not seen the history.
             let room =
                 query.history.map(|history| history.room(*campaign, cell.view().settings.frequency, query.now_ms));
             let cap_room = room.filter(|_| cell.view().settings.frequency.is_set()).unwrap_or(u32::MAX);
             let is_asked = self.routes.get(&cell.shard.id) == Some(&Route::Remote(node));
             if score.is_finite() && *score > 0.0 && is_asked && cap_room > 0 {
-                match &mut self.scoring.auction {
-                    Some(auction) => auction.add_remote(bid, &cell, cap_room),
-                    None => self.bids.push(bid),
-                }
+                self.scoring.auction.add_remote(bid, &cell, cap_room);
             }
         }
     }
 
     /// Scores a shard that moved to this node meanwhile.
     fn score_locally(&mut self, shard: ShardId) {
-        self.scoring.collect_bids(&mut self.bids, |_, other| other == shard);
+        self.scoring.collect_bids(|_, other| other == shard);
     }
 
     /// Claims the winners of a finished slate, contest by contest.
     async fn claim_winners(&mut self, placing: &mut Placing, deadline: Instant) {
         loop {
-            self.take_here(placing);
+            let is_remote = |entry: &Entry| matches!(route(&self.routes, entry), Route::Remote(_));
+            self.router.take_here(&mut self.scoring, placing, is_remote);
             if !placing.waits_for_leaders() {
                 return;
             }
             self.router.claim_at_leaders(&self.scoring, placing, deadline).await;
-        }
-    }
-
-    fn take_here(&mut self, placing: &mut Placing) {
-        let is_remote = |entry: &Entry| matches!(route(&self.routes, entry), Route::Remote(_));
-        self.router.take_here(&mut self.scoring, placing, is_remote);
-    }
-
-    /// Takes a token for each slot, each round in parallel. A refused take falls to the next best bid. A node that did
-    /// not reply is not called again.
-    async fn fill_slots(&mut self, placing: &mut Placing, until: Instant) {
-        let mut unresponsive: BTreeSet<NodeId> = BTreeSet::new();
-        loop {
-            self.take_here(placing);
-            if !placing.waits_for_leaders() {
-                break;
-            }
-            let mut calls: BTreeMap<NodeId, Vec<Bid>> = BTreeMap::new();
-            for bid in std::mem::take(&mut placing.at_leaders) {
-                match self.issuer(&bid).filter(|node| !unresponsive.contains(node)) {
-                    Some(node) => calls.entry(node).or_default().push(bid),
-                    None => placing.refuse(bid, ClaimStatus::Unavailable),
-                }
-            }
-            let history = placing.claim.history.as_ref();
-            let calls = calls.into_iter().map(|(node, bids)| self.take_remotely(node, bids, history, until));
-            let answers = join_all(calls).await;
-            for (node, bids, result) in answers {
-                match result {
-                    Ok(taken) => self.take_tokens(bids, taken, placing),
-                    Err(error) => {
-                        unresponsive.insert(node);
-                        bids.into_iter().for_each(|bid| placing.refuse(bid, ClaimStatus::Unavailable));
-                        // Shards that it has scored are missing: their bids can't be placed.
-                        self.set_all_missing(node, missing(error));
-                    }
-                }
-            }
-        }
-        self.report_losses(placing);
-    }
-
-    /// The node to ask for the token of a winner for which this node has none.
-    fn issuer(&self, bid: &Bid) -> Option<NodeId> {
-        let entry = self.scoring.entry(bid);
-        match route(&self.routes, entry) {
-            Route::Remote(node) => Some(node),
-            Route::Local => self.router.topology.remote_leader(entry.shard()),
-            Route::NoLeader => None,
-        }
-    }
-
-    async fn take_remotely(
-        &self,
-        node: NodeId,
-        bids: Vec<Bid>,
-        history: Option<&History>,
-        until: Instant,
-    ) -> (NodeId, Vec<Bid>, Result<peer::TakeResponse, CallError>) {
-        let mut request = peer::TakeRequest {
-            listener: self.scoring.query.listener,
-            surface: self.scoring.query.surface,
-            market: self.scoring.query.market.to_vec(),
-            hold_ms: self.scoring.request.hold_ms,
-            campaigns: bids.iter().map(|bid| bid.campaign).collect(),
-            tracks: bids.iter().map(|bid| self.scoring.candidates.tracks[bid.candidate as usize]).collect(),
-            surface_number: self.scoring.surface.number.into(),
-            arm: self.scoring.request.arm,
-            history: history.map(|history| history_for_peer(history, bids.iter().map(|bid| bid.campaign))),
-            ..peer::TakeRequest::default()
-        };
-        let cells = bids.iter().map(|bid| self.scoring.entry(bid).cell.clone());
-        let carried = Carried::add(&self.router.topology, cells, &mut request);
-        let mut result = self
-            .router
-            .shared_calls
-            .take(&self.router.topology, self.router.feature_level(), node, request, until)
-            .await;
-        carried.apply(result.as_mut().ok());
-        (node, bids, result)
-    }
-
-    fn take_tokens(&self, bids: Vec<Bid>, response: peer::TakeResponse, placing: &mut Placing) {
-        let mut taken = response.taken.into_iter();
-        for bid in bids {
-            match taken.next().and_then(Token::from_peer) {
-                Some(token) => {
-                    self.router.count_for_cap(&self.scoring.entry(&bid).cell, &token);
-                    placing.fill_slot(bid, token, self.scoring.query.now_ms);
-                }
-                None => {
-                    // The leader has counted the lost placement.
-                    self.router.topology.metrics.takes_refused.inc();
-                    placing.refuse(bid, ClaimStatus::Unavailable);
-                }
-            }
-        }
-    }
-
-    /// Tells other nodes which of their campaigns' bids for slots were lost. Pacing and explanations need it.
-    fn report_losses(&self, placing: &Placing) {
-        let mut remote: BTreeMap<(NodeId, bool), HashMap<u64, u32, KeyState>> = BTreeMap::new();
-        for bid in placing.selection.losers() {
-            if let Route::Remote(node) = route(&self.routes, self.scoring.entry(bid)) {
-                let is_shared = placing.why_lost(bid) == LostReason::SharedTrack;
-                *remote.entry((node, is_shared)).or_default().entry(bid.campaign).or_default() += 1;
-            }
-        }
-        for ((node, is_shared), campaigns) in remote {
-            let lost = if is_shared { LostReason::SharedTrack } else { placing.lost };
-            self.router.topology.links.lost(node, lost, campaigns);
-        }
-    }
-
-    fn set_all_missing(&mut self, node: NodeId, reason: MissingReason) {
-        for (shard, _) in self.routes.iter().filter(|(_, route)| **route == Route::Remote(node)) {
-            self.scoring.coverage.set_missing(*shard, reason);
         }
     }
 }

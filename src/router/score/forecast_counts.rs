@@ -1,6 +1,6 @@
 //! Tells the counters for forecasts about score requests.
 
-use andante_campaign::{forecast::Request, score::Intent};
+use andante_campaign::forecast::Request;
 
 use super::{scoring::Scoring, winners::Placing};
 use crate::{
@@ -12,7 +12,7 @@ impl Router {
     /// Counts a request, with the offers and the placements of its reply.
     pub(super) fn count_request<L>(&self, scoring: &Scoring<L>, placing: &Placing) {
         let Scoring { request, query, surface, candidates, organic, skipped, .. } = scoring;
-        if query.intent == Intent::Preview || request.dry_run {
+        if request.dry_run {
             return;
         }
         let counters = &self.counters;
@@ -22,7 +22,6 @@ impl Router {
             counters.note(surface.number, Fate::Claimed, if claims.hold_out { 0 } else { placements });
         } else {
             counters.note(surface.number, Fate::Offered, placing.offers.len());
-            counters.note(surface.number, Fate::PlacedInSlot, placements);
         }
         let counted = Request {
             now_ms: query.now_ms,
@@ -31,7 +30,6 @@ impl Router {
             surface: &request.surface,
             slot: slot(surface.number),
             market: query.market,
-            has_offers: query.intent == Intent::Offers,
             tracks: candidates.tracks,
             relevances: &candidates.relevances,
             typical_relevance: query.typical_relevance,

@@ -2,7 +2,6 @@
 
 use andante_api::v1::DecisionReason;
 use andante_base::funnel::{Counts, Step};
-use andante_campaign::score::Intent;
 
 use super::{explain::detail, scoring::Scoring, winners::Placing};
 use crate::{
@@ -44,9 +43,6 @@ impl Router {
 /// Why none of a request's candidates with a campaign has become a placement.
 fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) -> Cause {
     use DecisionReason::{BudgetExhausted, DailyCap, NotActive, OutsideFlight};
-    if scoring.query.intent == Intent::Preview {
-        return Cause::Text("the requests are previews, which get no placements".into());
-    }
     if placing.claim.options.hold_out {
         return Cause::Text("the listener is held out".into());
     }

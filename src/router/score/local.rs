@@ -3,11 +3,10 @@
 
 use andante_actor::{
     auction::Auction,
-    cell::{OptInAccess, ScoreQuery, track_key},
+    cell::{ScoreQuery, track_key},
 };
 use andante_api::v1::MissingReason;
-use andante_base::feature;
-use andante_campaign::{guardrails::listener_room, merge::Bid, score::Intent, token::listener_hash};
+use andante_campaign::{guardrails::listener_room, token::listener_hash};
 use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
@@ -18,7 +17,7 @@ use super::{
     coverage::ShardCoverage,
     measure::Reply,
     runs::CACHED_CAMPAIGNS,
-    scoring::{Asked, Scoring, intent},
+    scoring::{Asked, Scoring},
     slate,
     winners::Placing,
 };
@@ -37,8 +36,8 @@ pub(super) enum LocalScore<'a, R> {
 
 /// What this node has found before it must ask other nodes.
 pub(super) enum Found {
-    /// The bids of this node. Other nodes score some of the shards.
-    Bids(Vec<Bid>),
+    /// The auction has the bids of this node. Other nodes score some of the shards.
+    Bids,
     /// The winners so far. Some of them need a token from their leader.
     Winners(Box<Placing>),
 }
@@ -55,21 +54,11 @@ impl Router {
         let settings = &self.settings.load().settings;
         let organic = slate::organic(request, slate, &candidates);
         let source = slate::source(request, surface.hash);
-        let limits = settings.limits(&request.surface, self.feature_level());
+        let limits = settings.limits(&request.surface);
         let explains = request.explain || self.decision_log.samples(listener);
-        let (context, auction, opt_ins) = if organic.has_slate() {
-            let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
-            let mut auction = Auction::new(&organic, ceiling, settings.protect_rivals);
-            let is_exact = explains || request.dry_run || intent(request) == Intent::Preview;
-            auction.passes_out_of_reach = !is_exact && self.feature_level() >= feature::OUT_OF_REACH;
-            (auction.context, Some(auction), opt_ins.into())
-        } else {
-            (
-                self.unmeasured_context(source, limits, intent(request), &candidates.relevances),
-                None,
-                OptInAccess::NoSlate,
-            )
-        };
+        let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
+        let mut auction = Auction::new(&organic, ceiling, settings.protect_rivals);
+        auction.passes_out_of_reach = !explains && !request.dry_run;
         let query = ScoreQuery {
             typical_relevance: if request.dry_run {
                 self.sources.peek(surface.hash, &request.model, relevances)
@@ -77,10 +66,11 @@ impl Router {
                 self.sources.typical(surface.hash, &request.model, relevances)
             },
             skip_margin: settings.skip_margin,
-            opt_ins,
+            opt_ins: opt_ins.into(),
+            is_dry_run: request.dry_run,
             history,
             seed: self.sources.seed(self.seed_salt),
-            ..self.score_query(listener, surface.hash, request.market.as_bytes(), intent(request))
+            ..self.score_query(listener, surface.hash, request.market.as_bytes())
         };
         let catalog = self.topology.catalog.pin();
         let mut coverage = ShardCoverage::default();
@@ -107,8 +97,8 @@ impl Router {
             surface,
             candidates,
             organic,
+            context: auction.context,
             auction,
-            context,
             skipped,
             promoted_share: settings.promoted_share,
             listener_room: listener_room(settings.listener_cap, request.promoted_recently),
@@ -119,16 +109,15 @@ impl Router {
             coverage,
             refusals: Vec::new(),
         };
-        let mut bids = Vec::new();
-        scoring.collect_bids(&mut bids, |coverage, shard| {
+        scoring.collect_bids(|coverage, shard| {
             let route =
                 || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
             coverage.is_local(shard, route)
         });
         if !scoring.coverage.remote().is_empty() {
-            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Bids(bids))));
+            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Bids)));
         }
-        let mut placing = Placing::new(&scoring, bids);
+        let mut placing = Placing::new(&scoring);
         self.take_here(&mut scoring, &mut placing, |_| false);
         if placing.waits_for_leaders() {
             return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Winners(Box::new(placing)))));

@@ -3,7 +3,7 @@
 
 use andante_actor::auction::Loser;
 use andante_api::v1::{self, ClaimStatus};
-use andante_campaign::{listener_cost::Usage, merge::Bid, score::Intent};
+use andante_campaign::{listener_cost::Usage, merge::Bid};
 
 use super::{
     explain::{cut_to_fit, decided},
@@ -41,7 +41,7 @@ impl Router {
         is_remote: impl Fn(&Entry) -> bool,
     ) -> R {
         self.hand_out(&scoring, &mut placing);
-        let played = placing.played(&scoring);
+        let played = placing.played();
         let (listener_cost, losers) = self.measure_slate(&mut scoring, &placing, &played);
         count_in_cells(&scoring, &placing, is_remote);
         self.count_in_metrics(&scoring, &placing);
@@ -53,40 +53,40 @@ impl Router {
         R::new(&scoring, placing, Measured { played, listener_cost, coverage, decisions, decisions_omitted })
     }
 
-    /// Concludes the auction if there is one, and gives its slate to the meter. Returns the cost and the losers.
+    /// Concludes the auction, and gives its slate to the meter. Returns the cost and the losers.
     fn measure_slate<L: AsRef<[Entry]>>(
         &self,
         scoring: &mut Scoring<L>,
         placing: &Placing,
         played: &[Bid],
     ) -> (f64, Vec<Loser>) {
-        let (Some(mut auction), Some(awarded)) = (scoring.auction.take(), &placing.awarded) else {
-            return (0.0, Vec::new());
-        };
+        let mut auction = std::mem::take(&mut scoring.auction);
         let concluded = scoring.with_auction_request(placing.room, |request| {
-            auction.conclude(request, |candidate| scoring.entries(candidate as usize), awarded, played)
+            auction.conclude(request, |candidate| scoring.entries(candidate as usize), &placing.awarded, played)
         });
-        scoring.auction = Some(auction);
+        scoring.auction = auction;
         let mut slate = concluded.cost;
-        if scoring.query.intent == Intent::Offers && scoring.claims.is_none() {
+        if scoring.claims.is_none() {
             let v1::OfferUsage { offers, offered_cost, used, used_cost } =
                 scoring.request.earlier_usage.unwrap_or_default();
             slate.usage = Some(Usage { offers: offers.into(), offered_cost, used: used.into(), used_cost });
         }
-        if scoring.query.intent != Intent::Preview {
+        if !scoring.query.is_dry_run {
             let source = source(scoring.request, scoring.surface.hash);
-            self.listener_costs.observe(source, slate, scoring.organic.length(), scoring.query.monotonic_ms);
+            self.listener_costs.observe(source, slate, scoring.query.monotonic_ms);
         }
         (slate.cost, concluded.losers)
     }
 
     fn count_in_metrics<L>(&self, scoring: &Scoring<L>, placing: &Placing) {
+        if scoring.query.is_dry_run {
+            return;
+        }
         let metrics = &self.topology.metrics;
         metrics.candidates.inc_by(scoring.candidates.distinct() as u64);
         if scoring.claims.is_none() {
-            metrics.promotable.inc_by(placing.shown.len() as u64);
+            metrics.promotable.inc_by(placing.offers.len() as u64);
             metrics.offers.inc_by(placing.offers.len() as u64);
-            metrics.placements.inc_by(placing.placements.len() as u64);
             return;
         }
         // A finished slate counts as offers with their claims.
@@ -118,20 +118,17 @@ impl Router {
     }
 }
 
-/// Tells this node's cells which of their bids were lost and which became offers. Pacing and explanations need it.
+/// Tells this node's cells which of their bids became offers. Pacing and explanations need it.
 fn count_in_cells<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, is_remote: impl Fn(&Entry) -> bool) {
     let traffic =
         |bid: &Bid| Some(scoring.entry(bid)).filter(|entry| !is_remote(entry)).map(|entry| entry.cell.traffic());
-    for bid in placing.selection.losers() {
-        traffic(bid).inspect(|traffic| traffic.lost(placing.why_lost(bid)));
-    }
     if scoring.claims.is_some() {
         // A refusal by the frequency cap counts as no offer, because a node that knew the listener would not have bid.
         let refused = placing.refused.iter().filter(|(_, status)| *status != ClaimStatus::FrequencyCap);
         let placed = placing.placements.iter().map(|(bid, _)| bid);
         let claimed = placed.chain(&placing.surplus).chain(refused.map(|(bid, _)| bid));
         claimed.filter_map(traffic).for_each(|traffic| traffic.offered_in_slate());
-    } else if scoring.query.intent == Intent::Offers {
-        placing.shown.iter().filter_map(traffic).for_each(|traffic| traffic.offered());
+    } else if !scoring.query.is_dry_run {
+        placing.offers.iter().filter_map(|(bid, _)| traffic(bid)).for_each(|traffic| traffic.offered());
     }
 }

@@ -1,14 +1,14 @@
-//! Answers requests for slates, offers, slots and previews. They all pass through the same stages, and `run` joins them.
+//! Answers requests for slates and for offers. Both pass through the same stages, and `run` joins them.
 //!
 //! | stage | module | what it does |
 //! |---|---|---|
 //! | bids | `local`, `scoring` | Asks the cell of each campaign that has one of the `candidates`. |
 //! | contest | `winners` | Picks the winners. It changes nothing, so it can run again after a refusal. |
-//! | tokens | `take` | Gets a token for each winner of a slate or a slot. Offers get a signed quote instead. |
+//! | tokens | `take` | Gets a token for each winner of a slate. Offers get a signed quote instead. |
 //! | measurement | `measure` | Counts the final result for pacing, listener cost, forecasts and the decision log. |
 //! | reply | `slate_reply`, `score_reply` | Makes the response, and changes nothing. |
 //!
-//! `fanout` asks other nodes for the bids and the tokens that this node lacks, and `for_peers` answers such calls for bids.
+//! `fanout` asks other nodes for the bids that this node lacks, and `for_peers` answers such calls for bids.
 
 mod call;
 mod candidates;

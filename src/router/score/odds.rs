@@ -7,12 +7,7 @@ use std::{
 
 use andante_actor::cell::Standing;
 use andante_api::v1::DecisionReason;
-use andante_campaign::{
-    goal::GoalKind,
-    merge::{Bid, Selection},
-    propensity::{Choice, Field},
-    score::{Intent, need},
-};
+use andante_campaign::{goal::GoalKind, merge::Bid, propensity::Field, score::need};
 
 use super::{explain::Decided, scoring::Scoring, winners::Placing};
 use crate::topology::Entry;
@@ -28,26 +23,17 @@ pub(super) struct Odds {
 /// The odds of each decision, in order.
 pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> Vec<Odds> {
     let Scoring { query, candidates, .. } = scoring;
-    let contest = placing.awarded.as_ref().map(|awarded| &awarded.contest);
+    let contest = &placing.awarded.contest;
     let bids = bids(scoring, placing, decided);
     // This request's wins may have used up a campaign's tokens or its throttle, so a bidder is not checked again.
     let bidders: BTreeSet<u64> = bids.iter().flatten().map(|bid| bid.campaign).collect();
     let [paid_bids, opt_in_bids] = bids;
-    let [paid, opt_ins] = match contest {
-        Some(contest) => {
-            let choice = Choice::ByValue(&candidates.relevances);
-            let hurdles = contest.opt_in_hurdles(&candidates.relevances, placing.room);
-            [Field::new(choice, contest.hurdles(placing.room), paid_bids), Field::new(choice, hurdles, opt_in_bids)]
-        }
-        None => {
-            let choice = Choice::ByScore(if query.intent == Intent::Offers { Selection::WEAK_SHARE } else { 0.0 });
-            [Field::new(choice, vec![0.0; placing.room], paid_bids), Field::new(choice, Vec::new(), opt_in_bids)]
-        }
-    };
-    // A preview promotes nothing, and another node does not send the bids that it has dropped.
-    let is_known = query.intent != Intent::Preview && scoring.coverage.remote().is_empty();
-    let beyond_cap: BTreeSet<(u32, u64)> =
-        placing.awarded.iter().flat_map(|awarded| &awarded.beyond_cap).copied().collect();
+    let relevances = &candidates.relevances;
+    let paid = Field::new(relevances, contest.hurdles(placing.room), paid_bids);
+    let opt_ins = Field::new(relevances, contest.opt_in_hurdles(relevances, placing.room), opt_in_bids);
+    // Another node does not send the bids that it has dropped.
+    let is_known = scoring.coverage.remote().is_empty();
+    let beyond_cap: BTreeSet<(u32, u64)> = placing.awarded.beyond_cap.iter().copied().collect();
     let own_rivals = OwnRivals::of(scoring);
     let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
         let candidate = position as u32;
@@ -55,12 +41,11 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
         let track = candidates.tracks[position];
         let relevance = candidates.relevances[position];
         let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
-        let cutoff = contest.filter(|_| !scoring.organic.contains(candidate, relevance));
-        let cutoff = cutoff.map(|contest| standing(contest, candidate).cutoff).filter(|cutoff| cutoff.is_finite());
+        let cutoff = Some(standing(contest, candidate).cutoff)
+            .filter(|cutoff| cutoff.is_finite() && !scoring.organic.contains(candidate, relevance));
         let probability = || {
-            let is_taken =
-                is_opt_in && contest.is_some_and(|contest| Standing::of(contest, candidate).winner.is_some());
-            let is_withdrawn = placing.awarded.as_ref().is_some_and(|awarded| awarded.withdrawn.contains(&cell.key));
+            let is_taken = is_opt_in && Standing::of(contest, candidate).winner.is_some();
+            let is_withdrawn = placing.awarded.withdrawn.contains(&cell.key);
             if is_taken || is_withdrawn || !(depends_on_chance(reason) || beyond_cap.contains(&(candidate, cell.key))) {
                 return 0.0;
             }
@@ -86,7 +71,7 @@ struct OwnRivals(BTreeMap<u64, (usize, Vec<(f64, u32)>)>);
 
 impl OwnRivals {
     fn of<L>(scoring: &Scoring<L>) -> Self {
-        let Some(auction) = &scoring.auction else { return Self(BTreeMap::new()) };
+        let auction = &scoring.auction;
         let mut values: BTreeMap<u64, Vec<(f64, u32)>> = BTreeMap::new();
         for bid in auction.paid.iter().chain(&auction.opt_ins) {
             let value = scoring.candidates.relevances[bid.candidate as usize] * (1.0 + bid.score);
@@ -116,12 +101,8 @@ fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[D
     let decided_as = |reason: DecisionReason| -> BTreeSet<(u32, u64)> {
         decided.iter().filter(|one| one.reason == reason).map(|one| (one.position as u32, one.cell.key)).collect()
     };
-    let Some((auction, awarded)) = scoring.auction.as_ref().zip(placing.awarded.as_ref()) else {
-        // A winner without a token leaves its slot to the next bid.
-        let refused = decided_as(DecisionReason::NoAllowance);
-        let bids = placing.bids.iter().filter(|bid| !refused.contains(&(bid.candidate, bid.campaign)));
-        return [bids.copied().collect(), Vec::new()];
-    };
+    let auction = &scoring.auction;
+    let awarded = &placing.awarded;
     let left_to_opt_ins = decided_as(DecisionReason::OwnOptIn);
     let beyond_cap: BTreeSet<(u32, u64)> = awarded.beyond_cap.iter().copied().collect();
     let has_competed = |bid: &Bid| {

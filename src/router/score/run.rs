@@ -1,8 +1,8 @@
 //! Takes a score request through its stages, on this node and on others.
 
 use andante_api::v1;
-use andante_base::{feature, work::Counted};
-use andante_campaign::{score::Intent, token::surface_hash};
+use andante_base::work::Counted;
+use andante_campaign::token::surface_hash;
 use tokio::time::Instant;
 
 use super::{
@@ -10,12 +10,12 @@ use super::{
     candidates::Candidates,
     local::LocalScore,
     measure::Reply,
-    scoring::{Asked, Surface, intent},
+    scoring::{Asked, Surface},
 };
-use crate::router::Router;
+use crate::{router::Router, tokens::history_of};
 
 impl Router {
-    /// Scores the candidates of a valid request before `deadline`, and makes offers or takes tokens for the winners.
+    /// Scores the candidates of a valid request before `deadline`, and makes offers for the winners.
     /// Always replies. The coverage names missing shards: all of them, if the deadline has passed already.
     pub async fn score(&self, request: &v1::ScoreRequest, deadline: Instant) -> v1::ScoreResponse {
         self.score_call(&request.into(), deadline).await
@@ -46,21 +46,18 @@ impl Router {
     ) -> R {
         let request = &call.fields;
         let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
-        if intent(request) != Intent::Preview {
+        if !request.dry_run {
             self.demand.count(&request.market);
             match self.surfaces.known(surface.hash, deadline) {
                 Some(number) => surface.number = number,
-                None if self.feature_level() < feature::OFFERS => {}
                 None => {
                     let promotes = || self.may_promote(call);
                     surface.number = Box::pin(self.surfaces.assign(&request.surface, promotes, deadline)).await;
                 }
             }
         }
-        let history = call
-            .history
-            .as_ref()
-            .and_then(|given| self.history_of(given.campaigns(), &given.times_ms, given.keeps_measured));
+        let history =
+            call.history.as_ref().map(|given| history_of(given.campaigns(), &given.times_ms, given.keeps_measured));
         let part = match self.score_locally(Asked { call, slate, surface, history: history.as_ref() }, deadline) {
             LocalScore::Complete(reply) => return reply,
             LocalScore::Partial(part) => part,

@@ -4,16 +4,11 @@ use std::sync::Arc;
 
 use andante_actor::{
     auction::Auction,
-    cell::{BidContext, Cell, PricedScore, ScoreQuery},
+    cell::{BidContext, ScoreQuery},
 };
 use andante_api::v1::{self, DecisionReason};
 use andante_base::blocked::OwnerBlocks;
-use andante_campaign::{
-    guardrails::History,
-    merge::{Bid, chance},
-    score::Intent,
-    slate::Organic,
-};
+use andante_campaign::{guardrails::History, merge::Bid, slate::Organic};
 use andante_cluster::ShardId;
 
 use super::{
@@ -57,8 +52,7 @@ pub(super) struct Scoring<'a, L> {
     pub(super) surface: Surface,
     pub(super) candidates: Candidates<'a>,
     pub(super) organic: Organic,
-    /// Present if the request says where its slate ends.
-    pub(super) auction: Option<Auction>,
+    pub(super) auction: Auction,
     pub(super) context: BidContext,
     /// The sorted hashes of the tracks that the listener has skipped.
     pub(super) skipped: Vec<u64>,
@@ -89,37 +83,14 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         &self.entries(bid.candidate as usize)[bid.entry as usize]
     }
 
-    /// Whether the node gets a token for each winner.
-    pub(super) fn takes_tokens(&self) -> bool {
-        self.claims.is_some() || self.query.intent == Intent::Slots
-    }
-
-    /// The score that the reply shows for a bid of this campaign. Without a slate, bids compete before the ceiling applies.
-    pub(super) fn shown_score(&self, cell: &Cell, score: f64) -> f64 {
-        if self.context.has_slate || self.context == BidContext::OPEN {
-            score
-        } else {
-            score.min(cell.view().ceiling(self.context))
-        }
-    }
-
-    /// Collects the bids of this node's cells in the shards that `is_local` accepts. They go to the auction if there is one,
-    /// and otherwise to `bids`.
-    pub(super) fn collect_bids(
-        &mut self,
-        bids: &mut Vec<Bid>,
-        mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool,
-    ) {
+    /// Collects the bids of this node's cells in the shards that `is_local` accepts.
+    pub(super) fn collect_bids(&mut self, mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool) {
         let query = &self.query;
-        let is_dry_run = self.request.dry_run;
         let mut runs = Runs::of(&self.lists, self.needs_preload);
-        match &mut self.auction {
-            Some(auction) => auction.reserve(runs.bids()),
-            None => bids.reserve(runs.bids()),
-        }
-        while let Some(Run { candidate: i, first_entry, entries }) = runs.next(|candidate, cell| {
-            self.auction.as_ref().is_none_or(|auction| auction.reads(cell, self.candidates.relevances[candidate]))
-        }) {
+        self.auction.reserve(runs.bids());
+        while let Some(Run { candidate: i, first_entry, entries }) =
+            runs.next(|candidate, cell| self.auction.reads(cell, self.candidates.relevances[candidate]))
+        {
             let track = self.candidates.tracks[i];
             let relevance = self.candidates.relevances[i];
             let excluded = self.why_excluded(i);
@@ -127,20 +98,14 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
             for (position, entry) in
                 (first_entry..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
             {
-                let entered = match (excluded, &mut self.auction) {
+                let entered = match excluded {
                     _ if owner_blocks.is_some_and(|blocks| blocks.is_paused) => Err(DecisionReason::NotActive),
                     _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
                         Err(DecisionReason::TrackBlocked)
                     }
-                    (Some(DecisionReason::Organic), _) => Err(entry.cell.pass_organic(query, track, is_dry_run)),
-                    (Some(reason), _) => Err(reason),
-                    (None, Some(auction)) => {
-                        auction.bid(query, &entry.cell, (i as u32, position), (track, relevance), is_dry_run)
-                    }
-                    (None, None) => entry
-                        .cell
-                        .bid_without_slate(query, self.context, (track, relevance), is_dry_run)
-                        .map(|priced| bids.push(to_bid(query, (i as u32, position), entry.key(), priced))),
+                    Some(DecisionReason::Organic) => Err(entry.cell.pass_organic(query, track)),
+                    Some(reason) => Err(reason),
+                    None => self.auction.bid(query, &entry.cell, (i as u32, position), (track, relevance)),
                 };
                 if let Some(reason) = entered.err().filter(|_| self.explains) {
                     self.refusals.push((i as u32, entry.key(), reason));
@@ -207,19 +172,4 @@ impl<'a> Scoring<'a, &TrackEntries> {
             refusals,
         }
     }
-}
-
-/// What a valid request asks for.
-pub(super) fn intent(request: &v1::ScoreRequest) -> Intent {
-    match request.slots {
-        _ if request.offers => Intent::Offers,
-        0 => Intent::Preview,
-        _ => Intent::Slots,
-    }
-}
-
-/// The bid of the campaign that has this position among those of the candidate at this position.
-pub(super) fn to_bid(query: &ScoreQuery, (candidate, position): (u32, u32), campaign: u64, bid: PricedScore) -> Bid {
-    let PricedScore { score, price_micros } = bid;
-    Bid { candidate, entry: position, campaign, score, price_micros, chance: chance(query.seed, campaign) }
 }

@@ -1,15 +1,13 @@
-//! Passes a request that says where its slate ends to the auction, and turns the result into parts of the reply.
+//! Passes a request to the auction, and turns the result into parts of the reply.
 
 use andante_actor::{
     auction::{AuctionRequest, Awarded},
-    cell::{BidContext, Cell},
+    cell::Cell,
 };
 use andante_api::v1;
 use andante_base::records::SurfaceCost;
 use andante_campaign::{
-    listener_cost::Limits,
     merge::Bid,
-    score::Intent,
     slate::{Contest, Organic, Protection, SlateRule},
 };
 
@@ -27,7 +25,7 @@ pub(super) fn organic(request: &v1::ScoreRequest, slate: Option<&SlateCall>, can
         pinned.retain(|position| (*position as usize) < length);
         // The listener would hear a track that is in the slate twice, even if one of its positions were given away.
         let repeated = candidates.repeats().iter().filter(|(repeat, _)| *repeat < length).map(|(_, first)| *first);
-        pinned.extend(own.pinned_positions().flatten().chain(repeated).map(|position| position as u32));
+        pinned.extend(own.pinned_positions().chain(repeated).map(|position| position as u32));
         pinned.sort_unstable();
         pinned.dedup();
     }
@@ -52,27 +50,8 @@ impl Router {
     /// The recent listener cost of each surface. This also updates their metrics.
     pub fn sample_listener_costs(&self) -> Vec<SurfaceCost> {
         let settings = &self.settings.load().settings;
-        let limits = |surface: &str| settings.limits(surface, self.feature_level());
+        let limits = |surface: &str| settings.limits(surface);
         self.listener_costs.sample(limits, self.topology.clock.monotonic_ms(), &self.topology.metrics)
-    }
-
-    /// The bids' context for a request that does not say where its slate ends. Its slots are judged as if its slate were as long as
-    /// the measured ones of its surface.
-    pub(super) fn unmeasured_context(
-        &self,
-        source: Source,
-        limits: Option<Limits>,
-        intent: Intent,
-        relevances: &[f64],
-    ) -> BidContext {
-        let Some((ceiling, length)) = self.listener_costs.unmeasured(source, limits, intent != Intent::Preview) else {
-            return BidContext::OPEN;
-        };
-        let cutoff = match intent {
-            Intent::Slots => Organic::new(SlateRule { length, ..SlateRule::default() }, relevances).cutoff(),
-            Intent::Offers | Intent::Preview => 0.0,
-        };
-        BidContext { cutoff, ceiling, ..BidContext::OPEN }
     }
 }
 
@@ -92,15 +71,13 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
             tracks: self.candidates.tracks,
             relevances: &self.candidates.relevances,
             room,
-            is_dry_run: self.request.dry_run,
             explains: self.explains,
         })
     }
 
-    /// Holds a contest for at most `room` winners, if the request has an auction.
-    pub(super) fn contest(&self, room: usize) -> Option<Awarded> {
-        let auction = self.auction.as_ref()?;
-        Some(self.with_auction_request(room, |request| auction.contest(request, |at| self.entries(at as usize))))
+    /// Holds a contest for at most `room` winners.
+    pub(super) fn contest(&self, room: usize) -> Awarded {
+        self.with_auction_request(room, |request| self.auction.contest(request, |at| self.entries(at as usize)))
     }
 
     /// The offers that keep the protected tracks in the slate while these winners enter it.

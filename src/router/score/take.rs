@@ -1,15 +1,12 @@
-//! Gets a token for each winner of a finished slate or of a slot, and makes an offer for each winner that its caller will
-//! claim itself. A slate claims its tokens, so it can wait for an allowance. A slot never waits for one.
+//! Gets a token for each winner of a finished slate, and makes an offer for each winner that its caller will claim itself.
 
-use andante_actor::cell::{ClaimRefused, ScoreQuery, TakeRefused};
+use andante_actor::cell::ClaimRefused;
 use andante_api::v1::{self, ClaimStatus};
 use andante_base::rpc::Pool;
 use andante_campaign::{
     goal::GoalKind,
-    merge::{Bid, best_per_candidate},
+    merge::Bid,
     quote::{Quote, expiry_s, quoted_score},
-    score::Intent,
-    token::Origin,
 };
 use tokio::time::Instant;
 
@@ -45,7 +42,7 @@ impl Router {
         placing: &mut Placing,
         is_remote: impl Fn(&Entry) -> bool,
     ) {
-        while scoring.takes_tokens() {
+        loop {
             let winners = placing.next_winners(scoring);
             if winners.is_empty() {
                 break;
@@ -53,44 +50,27 @@ impl Router {
             for winner in winners {
                 if is_remote(scoring.entry(&winner)) {
                     placing.at_leaders.push(winner);
-                } else if scoring.claims.is_some() {
-                    self.claim_winner(scoring, placing, winner);
                 } else {
-                    self.fill_slot(scoring, placing, winner);
+                    self.claim_winner(scoring, placing, winner);
                 }
             }
         }
-        if let Some((awarded, mut auction)) =
-            placing.awarded.as_ref().zip(scoring.auction.take_if(|_| placing.waits_for_leaders()))
-        {
-            for winner in &placing.at_leaders {
-                auction.count_waiting(&scoring.query, awarded, winner, &scoring.entry(winner).cell);
-            }
-            scoring.auction = Some(auction);
+        for winner in &placing.at_leaders {
+            let cell = scoring.entry(winner).cell.clone();
+            scoring.auction.count_waiting(&scoring.query, &placing.awarded, winner, &cell);
         }
     }
 
     fn claim_winner<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placing: &mut Placing, winner: Bid) {
         let Entry { cell } = scoring.entry(&winner);
-        let Some(quote) = scoring.quote(&winner) else { return placing.refuse(winner, ClaimStatus::CampaignChanged) };
+        let Some(quote) = scoring.quote(&winner) else {
+            return placing.refused.push((winner, ClaimStatus::CampaignChanged));
+        };
         cell.traffic().won();
         match self.claim_from(cell, &quote, &mut placing.claim) {
             Ok(token) => placing.tokens.push((winner, token)),
             Err(ClaimRefused::NotYet) => placing.at_leaders.push(winner),
-            Err(ClaimRefused::Final(status)) => placing.refuse(winner, status),
-        }
-    }
-
-    fn fill_slot<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placing: &mut Placing, winner: Bid) {
-        let Entry { cell } = scoring.entry(&winner);
-        let v1::ScoreRequest { arm, hold_ms, .. } = *scoring.request;
-        let track = scoring.candidates.tracks[winner.candidate as usize];
-        let origin = Origin { surface: scoring.surface.number, arm: arm as u16, track, ..Origin::default() };
-        let query = ScoreQuery { history: placing.claim.history.as_ref(), ..scoring.query };
-        match self.mint_slot(&query, cell, cell.take(&query), origin, hold_ms) {
-            Ok(token) => placing.fill_slot(winner, token, scoring.query.now_ms),
-            Err(TakeRefused::AtLeader) => placing.at_leaders.push(winner),
-            Err(_) => placing.refuse(winner, ClaimStatus::Unavailable),
+            Err(ClaimRefused::Final(status)) => placing.refused.push((winner, status)),
         }
     }
 
@@ -107,7 +87,7 @@ impl Router {
         for (position, winner) in winners.iter().enumerate() {
             match scoring.quote(winner) {
                 Some(quote) => open.push((position, quote)),
-                None => placing.refuse(*winner, ClaimStatus::CampaignChanged),
+                None => placing.refused.push((*winner, ClaimStatus::CampaignChanged)),
             }
         }
         let permit = self.workload.admit_counted(Pool::Claims, 1);
@@ -122,39 +102,29 @@ impl Router {
 
     /// Turns the final winners into placements or offers, and releases the tokens of winners that have lost after all.
     pub(super) fn hand_out<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placing: &mut Placing) {
-        if let Some(awarded) = placing.awarded.as_ref().filter(|_| scoring.takes_tokens()) {
-            let winners = &awarded.contest.winners;
-            let rank = |bid: &Bid| winners.iter().position(|winner| winner.is_for_same(bid));
-            for (bid, token) in placing.tokens.extract_if(.., |(bid, _)| rank(bid).is_none()) {
-                self.release(&token.bytes);
-                placing.surplus.push(bid);
+        let winners = &placing.awarded.contest.winners;
+        if scoring.claims.is_none() {
+            for winner in winners {
+                placing.offers.extend(self.offer(scoring, winner).map(|offer| (*winner, offer)));
             }
-            placing.tokens.sort_by_key(|(bid, _)| rank(bid));
-            if scoring.claims.is_none() {
-                let tried: Vec<Bid> =
-                    winners.iter().chain(placing.refused.iter().map(|(bid, _)| bid)).copied().collect();
-                placing.shown = best_per_candidate(scoring.candidates.len(), &tried).into_iter().flatten().collect();
-            }
+            placing.offers.sort_unstable_by_key(|(winner, _)| winner.candidate);
+            return;
         }
-        for winner in placing.shown.iter_mut().chain(placing.tokens.iter_mut().map(|(winner, _)| winner)) {
-            winner.score = scoring.shown_score(&scoring.entry(winner).cell, winner.score);
+        let rank = |bid: &Bid| winners.iter().position(|winner| winner.is_for_same(bid));
+        for (bid, token) in placing.tokens.extract_if(.., |(bid, _)| rank(bid).is_none()) {
+            self.release(&token.bytes);
+            placing.surplus.push(bid);
         }
+        placing.tokens.sort_by_key(|(bid, _)| rank(bid));
         let hold_out = placing.claim.options.hold_out;
-        placing.placements.extend(placing.tokens.drain(..).map(|(winner, token)| {
+        for (winner, token) in placing.tokens.drain(..) {
             let track_id = scoring.candidates.track_id(winner.candidate as usize);
-            (winner, token.into_placement(track_id, scoring.entry(&winner).name(), winner.score, hold_out))
-        }));
-        if scoring.query.intent == Intent::Offers {
-            placing.shown.retain_mut(|winner| {
-                let Some(offer) = self.offer(scoring, winner) else { return false };
-                winner.score = offer.score;
-                placing.offers.push(offer);
-                true
-            });
+            let placement = token.into_placement(track_id, scoring.entry(&winner).name(), winner.score, hold_out);
+            placing.placements.push((winner, placement));
         }
     }
 
-    /// The offer of a winner, with its signed quote.
+    /// The offer of a winner, with its signed quote. A dry run gets none, because pacing has not counted it.
     pub(super) fn offer<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, winner: &Bid) -> Option<v1::Offer> {
         let quote = scoring.quote(winner)?;
         let settings = &*scoring.entry(winner).cell.view().settings;
@@ -165,7 +135,7 @@ impl Router {
             campaign: String::from(&*settings.name),
             owner: String::from(&*settings.owner),
             price_micros: settings.money(winner.price_micros),
-            quote: self.sign(&quote),
+            quote: if scoring.query.is_dry_run { Vec::new() } else { self.sign(&quote) },
             protects: false,
             opt_in: settings.goal == GoalKind::OptIn,
         })

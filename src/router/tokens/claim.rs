@@ -16,7 +16,6 @@ use andante_campaign::{
     lift::Method,
     proto::{Kind, Outcome},
     quote::Quote,
-    score::Intent,
     token::{Origin, TRACK_MASK},
 };
 use andante_cluster::{NodeId, env::Backoff};
@@ -24,7 +23,8 @@ use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 
 use super::{
-    history::{history_for_peer, history_from_peer},
+    history::{history_for_peer, history_from_peer, history_of},
+    log_records::offer_id,
     mint::Token,
 };
 use crate::funnel::Surface;
@@ -70,9 +70,8 @@ impl Router {
         let measures_lift = hold_out || request.measures_lift || hold_out_share > 0.0;
         let options = ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, for_peer: false };
         let given = request.history.as_ref();
-        let history = given.and_then(|given| {
-            self.history_of(given.campaigns.iter().map(String::as_str), &given.times_ms, given.keeps_measured)
-        });
+        let history = given
+            .map(|given| history_of(given.campaigns.iter().map(String::as_str), &given.times_ms, given.keeps_measured));
         let mut claim = Claim { options, history, signed: &request.quotes };
         let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
         let mut open = Vec::with_capacity(request.quotes.len());
@@ -112,7 +111,7 @@ impl Router {
             let result = &results[position];
             self.topology.metrics.claim(result.status());
             if self.decision_log.is_read() {
-                self.log_claim(quote, options, result.status(), result.placement.as_ref());
+                self.log_claim(quote, offer_id(quote, 0), options, result.status(), result.placement.as_ref());
             }
         }
         repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
@@ -234,7 +233,7 @@ impl Router {
         let options = claim.options;
         let track = track_key(quote.track_id);
         // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
-        let query = self.score_query(quote.listener, 0, &quote.market, Intent::Offers);
+        let query = self.score_query(quote.listener, 0, &quote.market);
         let query = ScoreQuery { history: claim.history.as_ref(), ..query };
         let awaits_allowance = || {
             let Some(shard) = self.topology.shards.get(cell.shard.id) else { return false };
@@ -248,7 +247,7 @@ impl Router {
             cell.claim(&query, quote.revision, awaits_allowance)?
         };
         let method = if options.measures_lift {
-            feature::lift_method(self.feature_level(), options.hold_out_share, taken.number, taken.sequence)
+            Method::new(options.hold_out_share, taken.number, taken.sequence)
         } else {
             Method::default()
         };
@@ -314,8 +313,7 @@ impl Router {
         };
         let carried =
             Carried::add(&self.topology, quotes.iter().filter_map(|(_, quote)| self.cell_of(quote)), &mut call);
-        let mut response =
-            self.shared_calls.take(&self.topology, self.feature_level(), node, call, deadline).await.ok();
+        let mut response = self.shared_calls.take(&self.topology, node, call, deadline).await.ok();
         carried.apply(response.as_mut());
         let mut answers = response.unwrap_or_default().taken.into_iter();
         let attempt = |answer: Option<peer::Taken>| {

@@ -2,22 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use andante_base::feature;
 use andante_campaign::{guardrails::History, token::campaign_key};
 
-use crate::{peer::v1 as peer, router::Router};
+use crate::peer::v1 as peer;
 
-impl Router {
-    /// The history in which a valid request's frequency caps are counted. Older programs would not understand its tokens.
-    pub(crate) fn history_of<'a>(
-        &self,
-        campaigns: impl Iterator<Item = &'a str>,
-        times_ms: &[u64],
-        keeps_measured: bool,
-    ) -> Option<History> {
-        let promotions = campaigns.map(campaign_key).zip(times_ms.iter().copied());
-        (self.feature_level() >= feature::LISTENER_HISTORY).then(|| History::new(promotions, keeps_measured))
-    }
+/// The history in which a valid request's frequency caps are counted.
+pub(crate) fn history_of<'a>(
+    campaigns: impl Iterator<Item = &'a str>,
+    times_ms: &[u64],
+    keeps_measured: bool,
+) -> History {
+    History::new(campaigns.map(campaign_key).zip(times_ms.iter().copied()), keeps_measured)
 }
 
 /// The part of a history that concerns these campaigns.

@@ -1,7 +1,7 @@
 //! Makes the decision log's records of claims.
 
 use andante_api::v1::{self, ClaimRecord, ClaimStatus};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::claim::ClaimOptions;
 use crate::{decision_log::Record, router::Router};
@@ -11,6 +11,7 @@ impl Router {
     pub(crate) fn log_claim(
         &self,
         signed: &[u8],
+        offer_id: String,
         options: ClaimOptions,
         status: ClaimStatus,
         placement: Option<&v1::Placement>,
@@ -18,10 +19,11 @@ impl Router {
         let Some(quote) = self.open_quote(signed).ok().filter(|quote| self.decision_log.samples(quote.listener)) else {
             return;
         };
-        let (allowance, sequence) = self.token_numbers(placement);
+        let token = placement.and_then(|placement| self.keys.load().open(&placement.token).ok());
+        let (allowance, sequence) = token.map_or((0, 0), |token| (token.number, token.sequence));
         let record = ClaimRecord {
             at_ms: self.topology.clock.now_ms(),
-            offer_id: offer_id(signed),
+            offer_id,
             listener: String::new(),
             campaign: self.cell_of(&quote).map(|cell| String::from(&*cell.view().settings.name)).unwrap_or_default(),
             incarnation: quote.incarnation,
@@ -30,24 +32,16 @@ impl Router {
             hold_out: options.hold_out,
             allowance,
             sequence,
-            placement_id: placement_id(placement),
+            placement_id: placement.map(|placement| placement.placement_id.clone()).unwrap_or_default(),
             measures_lift: options.measures_lift,
             hold_out_share: options.hold_out_share,
         };
         self.decision_log.add(quote.listener, Record::Claim(record));
     }
-
-    /// The allowance and the sequence number of a placement's token, or zeros.
-    pub(crate) fn token_numbers(&self, placement: Option<&v1::Placement>) -> (u32, u32) {
-        let token = placement.and_then(|placement| self.keys.load().open(&placement.token).ok());
-        token.map_or((0, 0), |token| (token.number, token.sequence))
-    }
 }
 
-pub(crate) fn placement_id(placement: Option<&v1::Placement>) -> String {
-    placement.map(|placement| placement.placement_id.clone()).unwrap_or_default()
-}
-
-pub(crate) fn offer_id(quote: &[u8]) -> String {
-    format!("{:016x}", xxh3_64(quote))
+/// The id that joins an offer with its claim. Two slates can have equal quotes, so a slate gives its seed. A claim of its own
+/// knows only the quote, and both records then use 0.
+pub(crate) fn offer_id(quote: &[u8], seed: u64) -> String {
+    format!("{:016x}", xxh3_64_with_seed(quote, seed))
 }

@@ -1,8 +1,7 @@
 //! Turns a take into a signed token.
 
-use andante_actor::cell::{Cell, IssuedToken, ScoreQuery, TakeRefused, Taken};
+use andante_actor::cell::{Cell, IssuedToken, ScoreQuery, Taken};
 use andante_api::{placement_id, v1};
-use andante_base::feature;
 use andante_campaign::token::{Origin, TokenDetails, TokenFields};
 
 use crate::{exchange::count_listeners, peer::v1 as peer, router::Router};
@@ -45,17 +44,10 @@ impl Router {
         if origin.hold_out && origin.method.measures_late() && hold_ms == 0 {
             expires_ms += cell.view().settings.late_window_ms;
         }
-        // Version 1 has no hold-out flag, so a hold-out gets at least version 2. That is safe, because a hold-out comes
-        // from a claim, and claims exist only in a cluster whose nodes can all read version 2.
-        let level = self.feature_level();
-        let details = if origin.hold_out || level >= feature::OFFERS {
-            let issued_s = u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX);
-            let has_history = query.history.is_some();
-            let origin = Origin { market: query.market, issued_s, own_hold: hold_ms > 0, has_history, ..origin };
-            if level >= feature::PRIVACY { TokenDetails::V3(origin) } else { TokenDetails::V2(origin) }
-        } else {
-            TokenDetails::V1 { surface: query.surface as u16, expiry_ms: expires_ms }
-        };
+        let issued_s = u32::try_from(query.now_ms / 1_000).unwrap_or(u32::MAX);
+        let has_history = query.history.is_some();
+        let origin = Origin { market: query.market, issued_s, own_hold: hold_ms > 0, has_history, ..origin };
+        let details = TokenDetails::V3(origin);
         let bytes = self.keys.load().mint(&TokenFields {
             campaign: cell.key,
             incarnation: cell.incarnation,
@@ -91,20 +83,5 @@ impl Router {
                 &[IssuedToken { campaign, incarnation, number, sequence, listener, at_ms }],
             );
         }
-    }
-
-    /// Mints the token of a slot, and counts a refusal unless the leader may still have a token.
-    pub(crate) fn mint_slot(
-        &self,
-        query: &ScoreQuery,
-        cell: &Cell,
-        taken: Result<Taken, TakeRefused>,
-        origin: Origin,
-        hold_ms: u64,
-    ) -> Result<Token, TakeRefused> {
-        if taken.is_err_and(|refused| refused != TakeRefused::AtLeader) {
-            self.topology.metrics.takes_refused.inc();
-        }
-        Ok(self.mint(query, cell, taken?, origin, hold_ms))
     }
 }

@@ -9,7 +9,7 @@ mod quotes;
 
 pub(crate) use self::{
     claim::{Claim, ClaimOptions},
-    history::history_for_peer,
-    log_records::{offer_id, placement_id},
+    history::history_of,
+    log_records::offer_id,
     mint::Token,
 };

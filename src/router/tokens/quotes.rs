@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use andante_actor::cell::Cell;
 use andante_api::v1::ClaimStatus;
-use andante_base::feature;
 use andante_campaign::quote::{Quote, QuoteError, cluster_tag};
 
 use crate::router::Router;
@@ -13,11 +12,7 @@ impl Router {
     pub(crate) fn sign(&self, quote: &Quote) -> Vec<u8> {
         let keys = self.keys.load();
         let cluster = cluster_tag(&self.cluster_id, keys.cluster_incarnation());
-        if self.feature_level() >= feature::PRIVACY {
-            quote.sign_privately(&keys, cluster)
-        } else {
-            quote.sign(&keys, cluster)
-        }
+        quote.sign(&keys, cluster)
     }
 
     pub(crate) fn open_quote<'a>(&self, quote: &'a [u8]) -> Result<Quote<'a>, ClaimStatus> {

@@ -65,8 +65,7 @@ async fn read_clock(topology: &Topology, node: NodeId) -> Witness {
 
 fn witness(verified_ms: Option<u64>) -> Witness {
     match verified_ms {
-        None => Witness::OlderProgram,
-        Some(0) => Witness::New,
+        None | Some(0) => Witness::New,
         Some(verified_ms) => Witness::Verified(verified_ms),
     }
 }

@@ -69,14 +69,13 @@ pub(crate) fn view(campaign: ListedCampaign) -> View {
 /// Weights, as nodes send them.
 pub(crate) fn to_wire(weights: &score::Weights) -> Weights {
     let score::Weights { mu, value_scale, price_scale, boost_cap, relevance_floor, probe_chance, .. } = *weights;
-    let [offer_mu, preview_mu] = [weights.offer_mu, weights.preview_mu].map(|other| (other != mu).then_some(other));
+    let offer_mu = Some(weights.offer_mu).filter(|offer_mu| *offer_mu != mu);
     let score::Throttle { at_ms, credit, credit_per_ms } = weights.throttle;
     let throttle = (weights.throttle != score::Throttle::OPEN).then_some(Throttle { at_ms, credit, credit_per_ms });
     let floor_factor = Some(weights.floor_factor).filter(|factor| *factor != 1.0);
     Weights {
         mu,
         offer_mu,
-        preview_mu,
         value_scale,
         price_scale,
         boost_cap,
@@ -91,14 +90,13 @@ pub(crate) fn to_wire(weights: &score::Weights) -> Weights {
 /// Weights from another node.
 pub(crate) fn from_wire(weights: Weights) -> score::Weights {
     let Weights { mu, value_scale, price_scale, boost_cap, relevance_floor, probe_chance, .. } = weights;
-    let [offer_mu, preview_mu] = [weights.offer_mu, weights.preview_mu].map(|other| other.unwrap_or(mu));
+    let offer_mu = weights.offer_mu.unwrap_or(mu);
     let throttle = weights.throttle.map_or(score::Throttle::OPEN, |Throttle { at_ms, credit, credit_per_ms }| {
         score::Throttle { at_ms, credit, credit_per_ms }
     });
     score::Weights {
         mu,
         offer_mu,
-        preview_mu,
         value_scale,
         price_scale,
         boost_cap,

@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicBool, AtomicU64, Ordering},
+    atomic::{AtomicU64, Ordering},
 };
 
 use andante_actor::shard::Shard;
@@ -14,8 +14,6 @@ pub(crate) const SET_WORDS: usize = MAX_SHARDS as usize / 64;
 /// All shards of the cluster, by id.
 pub struct Shards {
     slots: Box<[Slot]>,
-    /// The cluster's feature level lets followers hold allowances.
-    has_holders: AtomicBool,
 }
 
 struct Slot {
@@ -57,7 +55,7 @@ impl Shards {
             let [leader, last_leader] = [0; 2].map(AtomicU64::new);
             Slot { shard, leader, last_leader }
         };
-        Self { slots: shards.into_iter().map(slot).collect(), has_holders: AtomicBool::new(false) }
+        Self { slots: shards.into_iter().map(slot).collect() }
     }
 
     /// Number of shards.
@@ -73,11 +71,6 @@ impl Shards {
     /// A shard on this node; `None` if the id is unknown.
     pub fn get(&self, shard: ShardId) -> Option<&Arc<Shard>> {
         Some(&self.slot(shard)?.shard)
-    }
-
-    /// Records whether the cluster's feature level lets followers hold allowances.
-    pub(crate) fn set_has_holders(&self, has_holders: bool) {
-        self.has_holders.store(has_holders, Ordering::Relaxed);
     }
 
     /// Sets the leader.
@@ -108,7 +101,7 @@ impl Shards {
     /// answer from its leader.
     pub fn route(&self, shard: ShardId, me: NodeId, now_ms: u64) -> Route {
         let follows = |slot: &Slot| slot.shard.local.may_issue(now_ms);
-        let follows = || self.has_holders.load(Ordering::Relaxed) && self.slot(shard).is_some_and(follows);
+        let follows = || self.slot(shard).is_some_and(follows);
         route(self.scores(shard, now_ms) || follows(), self.leader(shard), me)
     }
 

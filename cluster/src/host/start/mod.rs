@@ -123,6 +123,7 @@ impl Host {
             node_id: identity.node_id,
             cluster_id,
             feature_level: config.feature_level,
+            working_level: config.working_level,
             announced_level: watch::Sender::new(level_at_start(
                 config.feature_level,
                 config.hold_upgrade,

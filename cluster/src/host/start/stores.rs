@@ -44,7 +44,15 @@ pub(super) fn boot(config: &HostConfig, random_id: [u8; 16]) -> Result<(DataDir,
         return Err(StartError::BadShardCount { asked, max: MAX_SHARDS });
     }
     let data = DataDir::lock(&config.data_dir)?;
-    let found = serve_only::identity_for(config, &data, data.read_identity(config.feature_level)?, random_id)?;
+    let stored = data.read_identity(config.feature_level)?;
+    if let Some(stored) = &stored
+        && config.hold_upgrade
+        && stored.formed
+        && stored.format_version < config.working_level
+    {
+        return Err(StartError::TooOldToHold { found: stored.format_version, needed: config.working_level });
+    }
+    let found = serve_only::identity_for(config, &data, stored, random_id)?;
     let mut identity = match (found, &config.join) {
         (Some(found), _) => found,
         (None, None) => new_identity(FIRST_NODE, random_id, shards.unwrap_or(DEFAULT_SHARDS), config.feature_level),

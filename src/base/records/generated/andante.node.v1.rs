@@ -571,28 +571,28 @@ pub struct ReadConditionResponse {
     /// The CPU time that the process has used since it started, or 0 if it is not known.
     #[prost(uint64, tag = "8")]
     pub cpu_micros: u64,
-    /// The highest feature level that the node's program supports, even if the node holds an upgrade. 0 before level 4.
+    /// The highest feature level that the node's program supports, even if the node holds an upgrade.
     #[prost(uint32, tag = "9")]
     pub supported_level: u32,
     /// True if the node has a new address and does not vote yet, because it may be a copy.
     #[prost(bool, tag = "10")]
     pub tentative: bool,
-    /// The node's recent calls, by method. Empty before level 4.
+    /// The node's recent calls, by method.
     #[prost(message, repeated, tag = "11")]
     pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
-    /// The latest digests of the books on this node. Empty before level 5.
+    /// The latest digests of the books on this node.
     #[prost(message, repeated, tag = "12")]
     pub digests: ::prost::alloc::vec::Vec<BookDigest>,
-    /// The surfaces for which the node has recently scored slates. Empty before level 5.
+    /// The surfaces for which the node has recently scored slates.
     #[prost(message, repeated, tag = "13")]
     pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
-    /// The recent rate of Score calls from clients. Not set before level 5.
+    /// The recent rate of Score calls from clients.
     #[prost(uint64, optional, tag = "14")]
     pub scores_per_second: ::core::option::Option<u64>,
-    /// The revision of the setting "cluster_authority" that the node has saved and uses on all its ports. 0 before level 5.
+    /// The revision of the setting "cluster_authority" that the node has saved and uses on all its ports.
     #[prost(uint64, tag = "15")]
     pub authority_revision: u64,
-    /// The certificates on which the node depends. Empty before level 5.
+    /// The certificates on which the node depends.
     #[prost(message, repeated, tag = "16")]
     pub certificates: ::prost::alloc::vec::Vec<CertificateLife>,
     /// True if the node is near its memory limit.
@@ -601,31 +601,31 @@ pub struct ReadConditionResponse {
     /// True if clients should avoid the node although it has its links, because they keep failing.
     #[prost(bool, tag = "18")]
     pub failing_link: bool,
-    /// The budgets of the scheduled and running campaigns that the node leads. 0 before level 7.
+    /// The budgets of the scheduled and running campaigns that the node leads.
     #[prost(uint64, tag = "19")]
     pub booked_micros: u64,
     /// The part of them that is projected to stay unspent.
     #[prost(uint64, tag = "20")]
     pub unspent_micros: u64,
-    /// True if the node has reached `max_connections`. False before level 7.
+    /// True if the node has reached `max_connections`.
     #[prost(bool, tag = "21")]
     pub connections_full: bool,
-    /// What only this node can know of the cluster's job. Empty before level 7.
+    /// What only this node can know of the cluster's job.
     #[prost(message, repeated, tag = "22")]
     pub findings: ::prost::alloc::vec::Vec<Finding>,
-    /// True if one of its replicas is marked as damaged. False before level 7.
+    /// True if one of its replicas is marked as damaged.
     #[prost(bool, tag = "23")]
     pub has_other_data: bool,
     /// Sentences about the busiest campaigns and owners of the requested shard, if the node leads it.
     #[prost(string, repeated, tag = "24")]
     pub busiest: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The node's part of each surface's funnel. Empty before level 8.
+    /// The node's part of each surface's funnel.
     #[prost(message, repeated, tag = "25")]
     pub funnels: ::prost::alloc::vec::Vec<SurfaceFunnel>,
-    /// True if the node has counted for the funnel's whole window. False before level 8.
+    /// True if the node has counted for the funnel's whole window.
     #[prost(bool, tag = "26")]
     pub has_whole_window: bool,
-    /// What the campaigns that the node leads should deliver. Not set before level 8.
+    /// What the campaigns that the node leads should deliver.
     #[prost(message, optional, tag = "27")]
     pub due: ::core::option::Option<DuePlays>,
 }
@@ -700,13 +700,10 @@ pub struct SurfaceCost {
     pub unprotected_tracks: f64,
     #[prost(double, tag = "9")]
     pub displaced_share: f64,
-    /// The recent requests that do not say where their slate ends, weighted like the slates.
-    #[prost(double, tag = "10")]
-    pub unmeasured: f64,
-    /// The slates and the cost of each ranking model. An older node sends none.
+    /// The slates and the cost of each ranking model.
     #[prost(message, repeated, tag = "11")]
     pub models: ::prost::alloc::vec::Vec<ModelCost>,
-    /// The limit on the displaced share, or 0 without a limit on the cost. An older node sends 0.
+    /// The limit on the displaced share, or 0 without a limit on the cost.
     #[prost(double, tag = "12")]
     pub displaced_share_limit: f64,
 }

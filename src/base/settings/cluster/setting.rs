@@ -85,7 +85,7 @@ pub struct ClusterSetting {
     pub number: i32,
     /// What its values are, with their limits.
     pub kind: Kind,
-    /// The feature level from which it can be changed.
+    /// The feature level from which the directory and backups hold it.
     pub level: u32,
     pub(super) get: fn(&ClusterSettings) -> Given,
     pub(super) set: fn(&mut ClusterSettings, Value),

@@ -247,7 +247,7 @@ async fn no_setting_and_no_default_term_of_the_new_cluster_outlives_a_restore() 
             *record = OwnerRecord { terms: terms.clone(), ..OwnerRecord::default() };
             Ok::<_, RecordError>(())
         };
-        owners::change(node.node.host(), owners::DEFAULTS, deadline, set_terms).await.expect("changes");
+        owners::change_defaults(node.node.host(), deadline, set_terms).await.expect("changes");
     }
     let dir = tempfile::tempdir().expect("a folder");
     with_file_threads(backup::create(&client([old.grpc]), dir.path(), &|_| {})).await.expect("backs up");

@@ -149,29 +149,6 @@ async fn the_data_of_a_newer_cluster_passes_through_create_verify_and_restore_un
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_program_is_refused_where_it_would_lose_data() {
-    let node = Served::start().await;
-    let mut level_3 = BackupServiceClient::new(node.channel.clone());
-    let endpoint = endpoint(node.grpc).user_agent("andante-client").expect("a name");
-    let mut level_4 = BackupServiceClient::new(channel_to(endpoint, Arc::new(Pipes)));
-
-    assert_eq!(why(level_3.describe_cluster(v1::DescribeClusterRequest {}).await).1, reason::IMPOSSIBLE);
-    let settings =
-        level_4.describe_cluster(v1::DescribeClusterRequest {}).await.expect("may back up").into_inner().settings;
-    let begin = |feature_level| v1::BeginRestoreRequest {
-        backup_id: vec![1; 16],
-        feature_level,
-        settings: settings.clone(),
-        dry_run: true,
-        ..Default::default()
-    };
-    level_4.begin_restore(begin(4)).await.expect("knows the whole backup");
-    assert_eq!(why(level_4.begin_restore(begin(5)).await).1, reason::NOT_RESTORABLE);
-    drop((level_3, level_4));
-    node.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_records_of_a_backup_apply_only_during_its_restore() {
     let [old, new] = [Served::start().await, Served::start().await];
     let from = client([old.grpc]);

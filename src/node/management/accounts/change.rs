@@ -1,4 +1,4 @@
-//! Changes an owner's account, or its record in the directory while the cluster is below feature level 6.
+//! Changes an owner's account.
 
 use std::collections::BTreeSet;
 
@@ -52,11 +52,6 @@ fn unchanged(error: impl std::fmt::Display) -> WriteError {
 }
 
 impl Management {
-    /// Whether changes go to the accounts.
-    pub(crate) fn has_accounts(&self) -> bool {
-        self.shards.feature_level() >= feature::ACCOUNTS
-    }
-
     /// An owner's record as of now. An owner that has not moved into an account yet still has that of the directory.
     pub(crate) async fn current_record(&self, owner: &str, deadline: Instant) -> Result<OwnerRecord, ReadError> {
         let account =
@@ -72,11 +67,8 @@ impl Management {
         change: &(dyn Fn(&mut Edit) -> Result<T, E> + Sync),
     ) -> Result<T, E>
     where
-        E: From<SettingError> + From<RecordError> + From<WriteError> + Send,
+        E: From<WriteError> + Send,
     {
-        if !self.has_accounts() {
-            return self.change_in_directory(target.owner, deadline, change).await;
-        }
         let mut backoff = RETRY;
         for _ in 0..TRIES {
             let (account, mut edit) = Box::pin(self.begin_edit(target, deadline)).await?;
@@ -101,7 +93,7 @@ impl Management {
 
     /// Does the same for all labels, even before the cluster restricts them. A repeated call continues with the rest.
     pub async fn restrict_all_labels(&self, deadline: Instant) -> Result<(), ApiError> {
-        self.require_level(feature::SAFE_DEFAULTS, "restricted labels")?;
+        ApiError::unless_level(self.shards.feature_level(), feature::SAFE_DEFAULTS, "restricted labels")?;
         let labels = stream::iter(BTreeSet::from_iter(self.access.bound_owners())).map(Ok);
         labels
             .try_for_each_concurrent(LABELS_AT_ONCE, |label| async move { self.restrict(&label, deadline).await })
@@ -125,20 +117,19 @@ impl Management {
         }
     }
 
-    /// Changes a record in the directory.
-    pub(crate) async fn change_in_directory<T: Send, E: From<SettingError> + From<RecordError> + Send>(
+    /// Changes the default terms, which are in the directory.
+    pub(crate) async fn change_defaults<T: Send, E: From<SettingError> + From<RecordError> + Send>(
         &self,
-        owner: &str,
         deadline: Instant,
         change: &(dyn Fn(&mut Edit) -> Result<T, E> + Sync),
     ) -> Result<T, E> {
         let change = |record: &mut OwnerRecord| {
-            let mut edit = Edit { record: record.clone(), is_in_directory: true, ..Edit::default() };
+            let mut edit = Edit { record: record.clone(), ..Edit::default() };
             let result = change(&mut edit)?;
             *record = edit.record;
             Ok(result)
         };
-        Box::pin(owners::change(self.host(), owner, deadline, change)).await
+        Box::pin(owners::change_defaults(self.host(), deadline, change)).await
     }
 
     /// Reads an account. If the directory has a record or a suspension of an owner without one, it creates the account.

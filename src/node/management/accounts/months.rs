@@ -8,7 +8,7 @@ use andante_api::{
     minor_unit,
     v1::{GetReportResponse, ReportDimension, ReportRow, ReportSummary},
 };
-use andante_base::{calendar, feature, owners, settings::Currency, work::checkpoint};
+use andante_base::{calendar, owners, settings::Currency, work::checkpoint};
 use andante_campaign::{
     proto::StatementPart,
     request::admits,
@@ -54,10 +54,10 @@ fn days(days: RangeInclusive<u32>) -> Option<Days> {
 
 impl Management {
     /// The time that decides which months are final. It is `None` if this node's clock is not trusted and verified, or
-    /// if the cluster has no accounts or no currency yet. Naming a currency changes a month's rounded amount.
+    /// if the cluster has no currency yet. Naming a currency changes a month's rounded amount.
     pub(super) fn closing_ms(&self) -> Option<u64> {
         let clock = &self.topology.clock;
-        if !clock.trusted() || !self.has_accounts() || !self.has_currency() {
+        if !clock.trusted() || !self.has_currency() {
             return None;
         }
         clock.verified_ms()
@@ -67,10 +67,10 @@ impl Management {
         self.cluster_settings().currency != Currency::UNNAMED
     }
 
-    /// The decimals to which months are rounded. They stay exact below feature level 7, and while the currency has no name.
+    /// The decimals to which months are rounded. They stay exact while the currency has no name.
     pub(super) fn invoice_decimals(&self) -> Option<u32> {
         let currency = String::from(self.cluster_settings().currency);
-        minor_unit::decimals(&currency).filter(|_| self.shards.feature_level() >= feature::ONE_SUM)
+        minor_unit::decimals(&currency)
     }
 
     /// Changes an owner's months, and rounds those that are closed in the same write.
@@ -166,7 +166,7 @@ impl Management {
         let is_month = |days: &Days| calendar::month(days.first) == (days.first..=days.last);
         let is_plain = query.detail == 0 && query.campaign.is_empty() && query.label.is_empty() && !query.audience;
         let day = query.days.filter(is_month).map(|days| days.first);
-        let Some(day) = day.filter(|day| is_plain && self.has_accounts() && *day < first_open_day(query.now_ms)) else {
+        let Some(day) = day.filter(|day| is_plain && *day < first_open_day(query.now_ms)) else {
             return Ok(Statement { report: self.reports.report(query, deadline).await?, is_preserved: false });
         };
         let mut live =

@@ -52,7 +52,7 @@ impl Management {
     pub(super) fn does_upkeep(&self) -> bool {
         let leads =
             |shard: &Arc<andante_actor::shard::Shard>| shard.role() == Role::Leading && !shard.book().is_restoring();
-        self.has_accounts() && self.topology.shards.get(ShardId(0)).is_some_and(leads)
+        self.topology.shards.get(ShardId(0)).is_some_and(leads)
     }
 }
 

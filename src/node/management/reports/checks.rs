@@ -234,7 +234,7 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
             markets += &format!(" Its tracks are {also}requested in {}.", String::from_utf8_lossy(&market));
         }
         Some(OffTarget::Surface) => surfaces += &format!(" Its tracks are {also}requested on other surfaces."),
-        Some(OffTarget::NoSlate | OffTarget::NoLimit) | None => {}
+        Some(OffTarget::NoLimit) | None => {}
     }
     let misses_markets = !is_on_target && matches!(facts.off_target, Some(OffTarget::Market(_)));
     let misses_surfaces = !is_on_target && facts.off_target == Some(OffTarget::Surface);
@@ -244,15 +244,6 @@ fn of_requests(facts: &Facts) -> Vec<DeliveryCheck> {
     ];
     if !misses_markets {
         checks.push(check(Condition::Surfaces, misses_surfaces, surfaces));
-    }
-    if is_on_target {
-        let only_previews = facts.diagnosis.is_some_and(|diagnosis| diagnosis.blocks(LostReason::OnlyPreviews));
-        let finding = if only_previews {
-            "All requests are previews, which cannot bill."
-        } else {
-            "They ask for offers or slots."
-        };
-        checks.push(check(Condition::BillableRequests, only_previews, finding));
     }
     checks
 }
@@ -327,7 +318,6 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             SharedTrack,
             format!("{} of its bids lose their track to an equal or higher price.", lost(SharedTrack)),
         ),
-        stage(Condition::Slots, NoSlot, format!("{} of its bids lose to higher scores.", lost(NoSlot))),
         check(
             Condition::PromotedShare,
             diagnosis.blocks(PromotedShare) || diagnosis.blocks(SlateFull),

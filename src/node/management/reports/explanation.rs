@@ -202,7 +202,6 @@ fn without_traffic(off_target: OffTarget) -> String {
     let elsewhere = match off_target {
         OffTarget::Market(market) => format!("in other markets ({})", String::from_utf8_lossy(&market)),
         OffTarget::Surface => "on other surfaces".into(),
-        OffTarget::NoSlate => "without a slate length, which opt-ins need".into(),
         OffTarget::NoLimit => "on surfaces without a limit on listener cost, which opt-ins need".into(),
     };
     format!("{}: its tracks are requested only {elsewhere}", LostReason::NoTraffic.text())
@@ -302,9 +301,9 @@ mod tests {
     fn a_daily_cap_that_is_too_low_replaces_only_reasons_that_reassure() {
         let today = Today { day: proto::Day { number: 0, ends_ms: 86_400_000 }, starts_ms: 0, settled_micros: 0 };
         let catching_up = LostReason::CatchingUp.text();
-        let no_slot = LostReason::NoSlot.text();
+        let shared = LostReason::SharedTrack.text();
         for (cap_micros, reason, expected) in
-            [(90, "", LOW_CAP), (90, catching_up, LOW_CAP), (90, no_slot, no_slot), (100, catching_up, catching_up)]
+            [(90, "", LOW_CAP), (90, catching_up, LOW_CAP), (90, shared, shared), (100, catching_up, catching_up)]
         {
             let mut campaign = campaign(State::Active, 0, 0);
             campaign.spec.as_mut().expect("it has settings").daily_cap_micros = cap_micros;
@@ -322,8 +321,8 @@ mod tests {
     #[test]
     fn an_actors_word_holds_until_the_plan_restarts_or_the_campaign_has_no_candidates() {
         let mut status = PacingStatus { at_ms: 10_000, ..Default::default() };
-        status.diagnosis.explanation = Some(LostReason::NoSlot);
-        assert_eq!(from_status(&status, 9_000, 12_000), LostReason::NoSlot.text());
+        status.diagnosis.explanation = Some(LostReason::SharedTrack);
+        assert_eq!(from_status(&status, 9_000, 12_000), LostReason::SharedTrack.text());
         assert_eq!(from_status(&status, 11_000, 12_000), "");
         assert_eq!(from_status(&status, 9_000, 70_000), LostReason::NoTraffic.text());
         assert_eq!(from_status(&status, 11_000, 70_000), LostReason::NoTraffic.text());

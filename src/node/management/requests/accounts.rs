@@ -1,7 +1,7 @@
 //! What no owner may do to owners' accounts: adjustments, giving up late plays, and changing the currency.
 
 use andante_api::{REVERSAL_REASON_BYTES_MAX, v1};
-use andante_base::{calendar, feature, owners, settings::Currency};
+use andante_base::{calendar, owners, settings::Currency};
 use andante_campaign::{
     limits::{MICROS_MAX, OWNER_BYTES_MAX, REQUEST_ID_BYTES_MAX},
     proto::{Adjustment, Caller, Refusal},
@@ -43,16 +43,12 @@ pub async fn adjust(
     let why = || format!("must not be 0, and must be at most {} in either direction", money_text(MICROS_MAX));
     bad.check((1..=MICROS_MAX).contains(&amount_micros.unsigned_abs()), || "amount_micros".into(), why);
     bad.finish().map_err(ApiError::Invalid)?;
-    management.require_level(feature::JOURNAL, "adjustments")?;
     management.check_spelling(&owner, deadline).await?;
     let author = caller.author.unwrap_or_default().name;
     let at_ms = management.agreed_ms();
     match management
         .campaigns
-        .adjust(
-            Adjustment { id, owner, amount_micros, reason, author, at_ms, feeds_id: management.has_accounts() },
-            deadline,
-        )
+        .adjust(Adjustment { id, owner, amount_micros, reason, author, at_ms, feeds_id: true }, deadline)
         .await
     {
         Ok((booked, repeated)) => {

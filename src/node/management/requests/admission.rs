@@ -164,7 +164,7 @@ pub(super) fn allowed_to(
     let terms = terms::in_force(owner.own_terms(), defaults.own_terms(), &settings);
     let own_tracks_only = terms.is_some_and(|terms| terms.own_tracks_only());
     let is_label = settings.restrict_labels && owner.terms.is_some();
-    Allowed::of(management.shards.feature_level(), own_tracks_only, is_opt_in || is_label)
+    Allowed::of(own_tracks_only, is_opt_in || is_label)
 }
 
 /// Whether the register must say who holds the rights before such tracks can be admitted.

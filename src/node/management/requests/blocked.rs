@@ -6,7 +6,7 @@ use crate::{OPTIONAL_WAIT, shard_client::part_of};
 use andante_api::v1::{self, BlockedTrack};
 use andante_base::{
     blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
-    feature, owners,
+    owners,
 };
 use andante_campaign::proto::{RightsNotice, command::Kind};
 use andante_campaign::{
@@ -32,7 +32,7 @@ pub async fn block(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::BlockTrackResponse, ApiError> {
-    let owners = check(management, &track_id, &owner, &caller)?;
+    let owners = check(&track_id, &owner, &caller)?;
     check_reason("reason", &reason)?;
     for owner in &owners {
         management.check_spelling(owner, deadline).await?;
@@ -67,7 +67,7 @@ pub async fn unblock(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::UnblockTrackResponse, ApiError> {
-    let owners = check(management, &track_id, &owner, &caller)?;
+    let owners = check(&track_id, &owner, &caller)?;
     read_directory(management, deadline).await?;
     let by = caller.author.unwrap_or_default().name;
     let mut first = None;
@@ -110,9 +110,6 @@ pub async fn list(
 
 /// Gives a changed block its row in the feed. A block may be urgent, so it holds even if that shard does not answer.
 async fn tell_feed(management: &Management, what: &str, block: &BlockedTrack, deadline: Instant) {
-    if !management.has_accounts() {
-        return;
-    }
     let BlockedTrack { track_id, owner, author, reason, .. } = block.clone();
     let shard = management.register.shard_of_track(&track_id);
     let notice =
@@ -138,14 +135,13 @@ pub(super) fn check_reason(field: &str, text: &str) -> Result<(), ApiError> {
 }
 
 /// Checks a request, and returns the owners that it concerns. An empty name stands for all campaigns.
-fn check(management: &Management, track_id: &str, owner: &str, caller: &Caller) -> Result<BTreeSet<String>, ApiError> {
+fn check(track_id: &str, owner: &str, caller: &Caller) -> Result<BTreeSet<String>, ApiError> {
     if let Some(why) = wrong_track(track_id) {
         return Err(ApiError::invalid("track_id", why));
     }
     if owner.is_empty() && caller.owners.is_empty() {
-        return management.require_level(feature::LABEL_ACCESS, "blocked tracks").map(|()| [String::new()].into());
+        return Ok([String::new()].into());
     }
-    management.require_level(feature::OWNER_TERMS, "the blocks of single owners")?;
     if owner.is_empty() {
         let names = caller.owners.iter().map(|owner| owners::normal(owner).into_owned());
         return Ok(names.filter(|name| !name.is_empty()).collect());

@@ -5,7 +5,7 @@
 mod content;
 
 use andante_api::{settings, v1};
-use andante_base::{feature, owners, work::checkpoint};
+use andante_base::{owners, work::checkpoint};
 use andante_campaign::{
     proto::{self, Caller, Content},
     request::Asked,
@@ -101,25 +101,12 @@ pub async fn list(
     deadline: Instant,
 ) -> Result<v1::ListCampaignsResponse, ApiError> {
     let limit = validate::list(request).map_err(ApiError::Invalid)?;
-    if !request.track_id.is_empty() {
-        management.require_level(feature::HISTORY, "lists by track")?;
-    }
-    if !request.search.is_empty() {
-        management.require_level(feature::HISTORY, "searches for campaigns")?;
-    }
-    if request.needs_attention {
-        management.require_level(feature::ATTENTION, "lists of campaigns that need attention")?;
-    }
-    let level = management.shards.feature_level();
     let now_ms = management.agreed_ms();
-    let can_sort = level >= feature::ATTENTION;
     let order = match request.order() {
-        v1::CampaignOrder::Behind if level >= feature::HISTORY => v1::CampaignOrder::Behind,
-        order if can_sort && order != v1::CampaignOrder::Unspecified => order,
-        _ => v1::CampaignOrder::Name,
+        v1::CampaignOrder::Unspecified => v1::CampaignOrder::Name,
+        order => order,
     };
-    let descending = can_sort && request.descending;
-    let with_totals = can_sort && request.with_totals;
+    let v1::ListCampaignsRequest { descending, with_totals, .. } = *request;
     let is_ranked = order != v1::CampaignOrder::Name || descending;
     let (after, ranked_ms) = page::start(request, is_ranked.then_some(now_ms))?;
     // A list that began by name stays by name.
@@ -132,9 +119,7 @@ pub async fn list(
     let mut campaigns = Vec::with_capacity(listed.views.len());
     for view in listed.views {
         checkpoint().await;
-        // Nodes before feature level 4 ignore the phase.
-        let is_wanted = |shown: &v1::Campaign| query.filter.phase.is_none_or(|want| want == shown.phase());
-        campaigns.extend(Some(shown(management, &view)).filter(is_wanted));
+        campaigns.push(shown(management, &view));
     }
     Ok(v1::ListCampaignsResponse {
         campaigns,
@@ -156,7 +141,6 @@ pub async fn explain(
     deadline: Instant,
 ) -> Result<v1::ExplainCampaignResponse, ApiError> {
     validate::name(name).map_err(ApiError::Invalid)?;
-    management.require_level(feature::CHECKLISTS, "checklists of campaigns")?;
     // The owner is checked first, so that no checklist is computed for another owner's campaign.
     let found = management.campaigns.find(name, deadline).await?.seen_by(&caller);
     let version = found.campaign.as_ref().map(|view| view.campaign.incarnation);

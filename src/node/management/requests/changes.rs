@@ -2,7 +2,7 @@
 //! the file merely still has.
 
 use andante_api::v1::{self, BaseVersion, CampaignSpec};
-use andante_base::{access::show_id, feature};
+use andante_base::access::show_id;
 use andante_campaign::{
     proto::{self, Author, Caller, Change},
     version::Version,
@@ -23,7 +23,6 @@ pub async fn list(
     deadline: Instant,
 ) -> Result<v1::ListCampaignChangesResponse, ApiError> {
     validate::name(name).map_err(ApiError::Invalid)?;
-    management.require_level(feature::HISTORY, "change logs")?;
     let logs = management.reports.changes(name, caller, deadline).await?;
     let logs = logs.into_iter().map(|log| shown(log.campaign.unwrap_or_default(), log.changes, caller));
     let joined = logs.reduce(|mut all, later| {
@@ -85,7 +84,7 @@ pub(super) async fn rebase(
     let version = Version::parse(&base.etag).ok_or_else(|| ApiError::invalid("base.etag", "is not a valid etag"))?;
     let old = spec::to_wire(old);
     let is_stale = base.created_ms == current.created_ms && version.revision < current.revision;
-    if !is_stale || old == *new || management.shards.feature_level() < feature::HISTORY {
+    if !is_stale || old == *new {
         return Ok(new.clone());
     }
     let log =

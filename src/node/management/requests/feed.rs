@@ -6,7 +6,6 @@
 use std::{collections::BTreeMap, future::Future};
 
 use andante_api::v1;
-use andante_base::feature;
 use andante_campaign::{
     limits::{FEED_BATCH_NAME_BYTES_MAX, FEED_LIMIT_MAX_BYTES, FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX, NAME_BYTES_MAX},
     proto::{self, FeedBatch, FeedCommand, Refusal, feed_command::Action},
@@ -23,7 +22,7 @@ use crate::{Management, SHARDS_AT_ONCE, WriteError, shard_client::ShardClient};
 /// Deletes a reader in all shards.
 #[boxed]
 pub async fn delete_reader(management: &Management, name: &str, deadline: Instant) -> Result<(), ApiError> {
-    check_name(management, "name", name)?;
+    check_name("name", name)?;
     find(management, name, deadline).await?;
     delete(management, 0, name, deadline).await?;
     each(1..management.shards.shard_count(), |shard| delete(management, shard, name, deadline)).await?;
@@ -37,7 +36,6 @@ pub async fn set_limit(management: &Management, limit_bytes: u64, deadline: Inst
         let rule = format!("must be from {FEED_LIMIT_MIN_BYTES} (16 KiB) to {FEED_LIMIT_MAX_BYTES} (4 GiB)");
         return Err(ApiError::invalid("limit_bytes", rule));
     }
-    require_feed(management)?;
     each(0..management.shards.shard_count(), |shard| {
         apply(management, shard, ("", 0), Action::LimitBytes(limit_bytes), deadline)
     })
@@ -53,7 +51,7 @@ pub async fn acknowledge(
     cursors: Vec<v1::FeedCursor>,
     deadline: Instant,
 ) -> Result<v1::AcknowledgeFeedResponse, ApiError> {
-    check_name(management, "reader", &reader)?;
+    check_name("reader", &reader)?;
     if cursors.is_empty() {
         return Err(ApiError::invalid("cursors", "must have at least one cursor"));
     }
@@ -71,10 +69,7 @@ pub async fn create(
     deadline: Instant,
 ) -> Result<v1::CreateFeedReaderResponse, ApiError> {
     let name = &request.name;
-    check_name(management, "name", name)?;
-    if request.omits_listeners {
-        management.require_level(feature::PRIVACY, "readers that omit listeners")?;
-    }
+    check_name("name", name)?;
     management.listener_key(deadline).await?;
     let new_id = management.random_id();
     let proto::FeedReader { id, all_outcomes, exported, omits_listeners, .. } =
@@ -117,7 +112,7 @@ pub async fn reserve(
     deadline: Instant,
 ) -> Result<v1::ReserveFeedBatchResponse, ApiError> {
     let v1::ReserveFeedBatchRequest { reader, from, until_position: until, name } = request;
-    check_name(management, "reader", &reader)?;
+    check_name("reader", &reader)?;
     let cursor = by_shard(management, "from", from.as_slice())?.pop_first();
     let (shard, (id, from)) = cursor.ok_or_else(|| ApiError::invalid("from", "is required"))?;
     if until <= from {
@@ -136,7 +131,6 @@ pub async fn reserve(
 /// Tells how far each reader has come.
 #[boxed]
 pub async fn status(management: &Management, deadline: Instant) -> Result<v1::GetFeedStatusResponse, ApiError> {
-    require_feed(management)?;
     let read = |shard| async move {
         Ok(management.feed.feed(&ReadFeed { shard, ..Default::default() }, deadline).await?.status)
     };
@@ -232,7 +226,7 @@ pub fn check_shard(management: &Management, field: &str, shard: u32) -> Result<(
 }
 
 /// Refuses an invalid name of a reader.
-pub fn check_name(management: &Management, field: &str, name: &str) -> Result<(), ApiError> {
+pub fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     if !is_name(name) {
         let rule = format!(
             "must have 1 to {NAME_BYTES_MAX} lowercase letters, digits, dots, underscores or hyphens, and must start and \
@@ -240,11 +234,7 @@ pub fn check_name(management: &Management, field: &str, name: &str) -> Result<()
         );
         return Err(ApiError::invalid(field, rule));
     }
-    require_feed(management)
-}
-
-fn require_feed(management: &Management) -> Result<(), ApiError> {
-    management.require_level(feature::FEED, "the feed and the decision log")
+    Ok(())
 }
 
 /// The error for a reader that does not exist.

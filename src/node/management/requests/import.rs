@@ -8,10 +8,7 @@ use andante_api::{
     settings::{self, Presence},
     v1::{self, CampaignPhase, FieldChange},
 };
-use andante_base::{
-    feature,
-    work::{self, checkpoint},
-};
+use andante_base::work::{self, checkpoint};
 use andante_campaign::{
     proto::{self, Caller},
     request::Asked,
@@ -534,7 +531,7 @@ async fn try_import(
 /// Refuses a budget that the book would surely refuse, because placements from it may still bill.
 async fn foresee_cut(job: &Job<'_>, there: &proto::Campaign, new: &proto::Spec) -> Result<(), ApiError> {
     let is_cut = there.spec.as_ref().is_some_and(|old| new.budget_micros < old.budget_micros);
-    if !is_cut || job.management.shards.feature_level() < feature::KEPT_TERMS {
+    if !is_cut {
         return Ok(());
     }
     let lowest_micros = job.management.campaigns.lowest_budget_micros(&new.name, job.deadline).await?.unwrap_or(0);

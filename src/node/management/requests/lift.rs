@@ -1,7 +1,6 @@
 //! `GetLift`.
 
 use andante_api::v1;
-use andante_base::feature;
 use andante_campaign::{
     lift::{Estimate, Group, Lift},
     proto::Caller,
@@ -22,7 +21,6 @@ pub async fn get(
 ) -> Result<v1::GetLiftResponse, ApiError> {
     let request = v1::GetReportRequest { campaign, owner, ..Default::default() };
     let query = report::query(&request, &caller, management.agreed_ms())?;
-    management.require_level(feature::HISTORY, "estimates of lift")?;
     let name = request.campaign;
     let lifts = management.reports.lift(query, deadline).await?;
     if !name.is_empty()

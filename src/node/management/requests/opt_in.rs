@@ -9,7 +9,7 @@ mod request;
 
 use std::sync::Arc;
 
-use andante_base::{feature, owners};
+use andante_base::owners;
 use andante_campaign::proto::Caller;
 use andante_macros::boxed;
 use tokio::time::Instant;
@@ -18,9 +18,8 @@ use self::paged::Listing;
 use super::{blocked::read_directory, campaign::check_owner, error::ApiError, owner};
 use crate::{Management, selection::Selection};
 
-/// The owner that a call concerns, in its normal form. It also checks the feature level.
-fn owner_of(management: &Management, given: &str, caller: &Caller) -> Result<String, ApiError> {
-    management.require_level(feature::OPT_INS, "opt-ins")?;
+/// The owner that a call concerns, in its normal form.
+fn owner_of(given: &str, caller: &Caller) -> Result<String, ApiError> {
     let mut bound = caller.owners.iter().map(|owner| owners::normal(owner));
     let only = bound.next().filter(|only| bound.all(|other| other == *only));
     let name = match only {
@@ -39,7 +38,7 @@ pub async fn read(
     caller: &Caller,
     deadline: Instant,
 ) -> Result<Selection, ApiError> {
-    let owner = owner_of(management, owner, caller)?;
+    let owner = owner_of(owner, caller)?;
     read_directory(management, deadline).await?;
     Ok(management.carriers.selection(&owner, management.agreed_ms(), deadline).await?)
 }
@@ -54,7 +53,7 @@ pub async fn read_for_page(
     deadline: Instant,
 ) -> Result<Arc<Listing>, ApiError> {
     if !page_token.is_empty()
-        && let Some(listing) = management.paged.get(&owner_of(management, owner, caller)?)
+        && let Some(listing) = management.paged.get(&owner_of(owner, caller)?)
     {
         return Ok(listing);
     }

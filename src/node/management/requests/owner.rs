@@ -11,16 +11,11 @@ mod set_terms;
 use andante_api::v1::{self, OwnerTerms};
 use andante_base::{
     blocked::SUSPENSION,
-    calendar, feature,
+    calendar,
     owners::{self, DEFAULTS, RecordError},
     records::{OwnerRecord, Suspension},
-    words,
 };
-use andante_campaign::{
-    limits::{MICROS_MAX, OWNER_BYTES_MAX},
-    proto::Caller,
-    spec::is_text,
-};
+use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_text};
 use andante_macros::boxed;
 use andante_rules::{
     account::{Edit, Invalid, payment_key},
@@ -52,7 +47,7 @@ pub async fn get(
 ) -> Result<v1::GetOwnerResponse, ApiError> {
     let name = name(&request.owner)?;
     check_owner("owner", &name, &caller)?;
-    begin(management, deadline).await?;
+    read_directory(management, deadline).await?;
     Box::pin(admission::Admission::new(management, &caller).catch_up(&name, deadline)).await?;
     let mut owner = shown(management, &name);
     if !caller.owners.is_empty() {
@@ -71,49 +66,6 @@ async fn usage(management: &Management, name: &str, deadline: Instant) -> Result
     Ok(standing::usage(&record, &count, management.default_limit_micros()))
 }
 
-/// Replaces a credit limit together with the payments, or removes it.
-#[boxed]
-pub async fn set_credit_limit(
-    management: &Management,
-    request: v1::SetCreditLimitRequest,
-    caller: Caller,
-    deadline: Instant,
-) -> Result<v1::SetCreditLimitResponse, ApiError> {
-    let name = name(&request.owner)?;
-    let limit_micros = request.credit_limit_micros;
-    if limit_micros > Some(MICROS_MAX) {
-        let rule = format!("must be at most {}", words::amount(MICROS_MAX));
-        return Err(ApiError::invalid("credit_limit_micros", rule));
-    }
-    let by = &caller.author.unwrap_or_default().name;
-    begin(management, deadline).await?;
-    management.check_spelling(&name, deadline).await?;
-    let mut record = management.current_record(&name, deadline).await?;
-    let mut owed_micros = 0;
-    if limit_micros.is_some() {
-        let add_spelling =
-            |view: &crate::CampaignView| view.campaign.spec.iter().for_each(|spec| record.add_spelling(&spec.owner));
-        management.for_each_of(vec![name.clone()], deadline, add_spelling).await?;
-        let now_ms = management.verified_ms(deadline).await?;
-        owed_micros =
-            record.closed_micros + management.owed(&record, record.closed_until_day, now_ms, deadline).await?.sum();
-    }
-    let restricts_labels = management.cluster_settings().restrict_labels;
-    let set = |edit: &mut Edit| {
-        let default_limit_micros = management.default_limit_micros();
-        Ok::<_, ApiError>(edit.set_credit(limit_micros, default_limit_micros, owed_micros, restricts_labels))
-    };
-    let cancelled_payments_micros =
-        management.change_account(Target { author: by, ..Target::of(&name) }, deadline, &set).await?;
-    tracing::info!(owner = name, limit_micros, by, "credit limit set");
-    if limit_micros.is_some() {
-        // Before feature level 6, spend counts from the first count on. A failure must not say that nothing changed.
-        admission::recount(management, &name, deadline).await.map_err(|_| WriteError::Unknown)?;
-    }
-    let warnings = cover::warnings(management, &name, deadline).await;
-    Ok(v1::SetCreditLimitResponse { owner: Some(shown(management, &name)), cancelled_payments_micros, warnings })
-}
-
 /// Records or corrects a payment once.
 #[boxed]
 pub async fn record_payment(
@@ -126,15 +78,12 @@ pub async fn record_payment(
     let name = name(&owner)?;
     let by = &caller.author.unwrap_or_default().name;
     check_reason("reference", &reference)?;
-    begin(management, deadline).await?;
+    read_directory(management, deadline).await?;
     management.check_spelling(&name, deadline).await?;
-    if corrects {
-        management.require_level(feature::ACCOUNTS, "corrections of payments")?;
-    }
     let pay = |edit: &mut Edit| {
         let paid = edit.pay(&reference, micros, corrects);
         let repeated = paid.map_err(|Invalid { field, why }| ApiError::invalid(field, why))?;
-        Ok::<_, ApiError>((repeated, if repeated && !edit.is_in_directory { edit.paid_micros() } else { micros }))
+        Ok::<_, ApiError>((repeated, if repeated { edit.paid_micros() } else { micros }))
     };
     let target = Target { owner: &name, author: by, key: Some(payment_key(&reference)) };
     let (repeated, counted_micros) = management.change_account(target, deadline, &pay).await?;
@@ -162,25 +111,23 @@ pub async fn set_suspension(
     let name = name(&request.owner)?;
     let v1::SetSuspensionRequest { suspended, reason, .. } = request;
     let by = &caller.author.unwrap_or_default().name;
-    begin(management, deadline).await?;
+    read_directory(management, deadline).await?;
     if suspended {
         check_reason("reason", &reason)?;
         management.check_spelling(&name, deadline).await?;
     }
     let reason = if suspended { reason } else { String::new() };
     let suspension = Suspension { is_suspended: suspended, reason, author: by.clone(), at_ms: management.agreed_ms() };
-    let has_journal = management.has_accounts();
-    if has_journal {
-        let set = |edit: &mut Edit| {
-            edit.set_suspension(suspension.clone(), management.blocked.is_suspended(&name));
-            Ok::<_, ApiError>(())
-        };
-        management.change_account(Target::of(&name), deadline, &set).await?;
-    }
+
+    let set = |edit: &mut Edit| {
+        edit.set_suspension(suspension.clone(), management.blocked.is_suspended(&name));
+        Ok::<_, ApiError>(())
+    };
+    management.change_account(Target::of(&name), deadline, &set).await?;
     match management.publish_suspension(&name, suspension, deadline).await {
         Ok(()) => {}
         // The directory will follow the account, so a failure must not say that nothing changed.
-        Err(andante_base::blocked::BlockError::Setting(_)) if has_journal => return Err(WriteError::Unknown.into()),
+        Err(andante_base::blocked::BlockError::Setting(_)) => return Err(WriteError::Unknown.into()),
         Err(error) => return Err(refusal(error, SUSPENSION)),
     }
     tracing::info!(owner = name, suspended, by, "suspension set");
@@ -192,7 +139,6 @@ impl From<RecordError> for ApiError {
         match error {
             RecordError::Full => ApiError::TooMany(error.to_string()),
             RecordError::Damaged => ApiError::Internal,
-            RecordError::Moved => WriteError::Unavailable { reason: error.to_string(), retry_after_ms: 0 }.into(),
             RecordError::Setting(error) => error.into(),
         }
     }
@@ -212,12 +158,6 @@ fn page_size(given: u32) -> Result<Option<usize>, ApiError> {
         1..=PAGE_SIZE_MAX => Ok(Some(given as usize)),
         _ => Err(ApiError::invalid("page_size", format!("must be at most {PAGE_SIZE_MAX}"))),
     }
-}
-
-/// Checks the feature level, and brings this node's copy of the directory up to date.
-async fn begin(management: &Management, deadline: Instant) -> Result<(), ApiError> {
-    management.require_level(feature::OWNER_TERMS, "the terms and the credit of owners")?;
-    read_directory(management, deadline).await
 }
 
 /// The default terms, as this node knows them.

@@ -4,7 +4,7 @@ use andante_api::{
     minor_unit,
     v1::{self, ReportDimension},
 };
-use andante_base::{calendar, feature, owners, rpc::Pool, work::checkpoint};
+use andante_base::{calendar, owners, rpc::Pool, work::checkpoint};
 use andante_campaign::{history::Spans, limits::OWNER_BYTES_MAX, proto::Caller, spec::is_name, statement};
 use andante_macros::boxed;
 use andante_router::peer::v1::{Days, ReadReport};
@@ -37,17 +37,6 @@ pub async fn run(
 ) -> Result<impl Stream<Item = Result<v1::GetReportResponse, Status>> + Send + use<>, ApiError> {
     let now_ms = management.agreed_ms();
     let query = query(request, caller, now_ms)?;
-    management.require_level(feature::HISTORY, "reports")?;
-    for (is_used, what) in [
-        (query.audience, "audience figures"),
-        (!query.label.is_empty(), "reports by label"),
-        (query.detail == i32::from(ReportDimension::Artist), "reports by artist"),
-        (query.detail == i32::from(ReportDimension::Track) && query.days.is_some(), "reports by track for a period"),
-    ] {
-        if is_used {
-            management.require_level(feature::AUDIENCES, what)?;
-        }
-    }
     let days = query.days;
     let statement = management.statement(query, deadline).await?;
     let report = statement.report;

@@ -3,7 +3,7 @@
 use andante_api::v1;
 use andante_base::{
     access::{NewToken, Role, Roles, TokenInfo},
-    feature, owners,
+    owners,
 };
 use tokio::time::Instant;
 
@@ -17,18 +17,6 @@ pub async fn prepare(
     deadline: Instant,
 ) -> Result<(NewToken, Vec<String>), ApiError> {
     let roles = roles(&request.roles)?;
-    if roles.has(Role::Reader) || !request.owners.is_empty() {
-        management.require_level(feature::LABEL_ACCESS, "tokens that can only read or are bound to owners")?;
-    }
-    if roles.has(Role::Feed) || roles.has(Role::Reversal) {
-        management.require_level(feature::FEED, "the roles feed and reversal")?;
-    }
-    if roles.has(Role::Privacy) {
-        management.require_level(feature::PRIVACY, "tokens with the role privacy")?;
-    }
-    if roles.has(Role::Seller) {
-        management.require_level(feature::ACCOUNTS, "tokens with the role seller")?;
-    }
     if request.all_owners && !request.owners.is_empty() {
         return Err(ApiError::invalid("all_owners", "must not be set together with owners"));
     }

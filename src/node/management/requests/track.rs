@@ -1,9 +1,9 @@
 //! Changes, reads and lists the tracks of the register.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, TrackFailure};
-use andante_base::{feature, work::checkpoint};
+use andante_base::work::checkpoint;
 use andante_campaign::{
     proto::{Caller, Track, TrackChange, TrackResult},
     spec::wrong_track,
@@ -11,9 +11,10 @@ use andante_campaign::{
 use andante_macros::boxed;
 use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, TrackFilter};
 use tokio::time::Instant;
+use tonic_types::FieldViolation;
 
 use super::{admission::Admission, campaign::check_owner, error::ApiError, owner, stopped};
-use crate::Management;
+use crate::{Management, owner_names::Spelling};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
 
@@ -25,7 +26,6 @@ pub async fn remove(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::RemoveTracksResponse, ApiError> {
-    management.require_level(feature::REGISTER, "the tracks of a register")?;
     check_count("track_ids", ids.len(), CHANGES_MAX)?;
     if let Some((at, why)) = ids.iter().enumerate().find_map(|(at, id)| Some((at, wrong_track(id)?))) {
         return Err(ApiError::invalid(format!("track_ids[{at}]"), why));
@@ -98,20 +98,34 @@ pub async fn put(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::PutTracksResponse, ApiError> {
-    management.require_level(feature::REGISTER, "the tracks of a register")?;
     check_count("tracks", request.tracks.len(), CHANGES_MAX)?;
     let mut response = v1::PutTracksResponse::default();
+    let spelling = Spelling::of_known_owners();
+    let mut checked_owners = BTreeSet::new();
     let mut indexes = Vec::new();
     let mut changes = Vec::new();
     for (index, update) in (0..).zip(request.tracks) {
         checkpoint().await;
-        match register::change(update) {
-            Ok(change) => {
-                indexes.push(index);
-                changes.push(change);
+        let change = match register::change(update) {
+            Ok(change) => change,
+            Err(failure) => {
+                response.failures.push(TrackFailure { index, ..failure });
+                continue;
             }
-            Err(failure) => response.failures.push(TrackFailure { index, ..failure }),
+        };
+        // A label would otherwise be barred from its own track.
+        if let Some(owner) = change.owner.as_ref().filter(|owner| !checked_owners.contains(*owner)) {
+            if let Err(ApiError::Invalid(wrong)) = Box::pin(spelling.check(management, "owner", owner, deadline)).await
+            {
+                let failure =
+                    |one: FieldViolation| TrackFailure { index, field: one.field, description: one.description };
+                response.failures.extend(wrong.into_iter().map(failure));
+                continue;
+            }
+            checked_owners.insert(owner.clone());
         }
+        indexes.push(index);
+        changes.push(change);
     }
     let stopped = stopped::find(management, &changes, deadline).await?;
     response.stopped = stopped.list;

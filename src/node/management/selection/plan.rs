@@ -11,7 +11,7 @@ use std::{
 };
 
 use andante_api::v1::SelectionAction;
-use andante_base::{feature, work::checkpoint};
+use andante_base::work::checkpoint;
 use andante_campaign::{
     carrier_names::carrier_name,
     limits::{CARRIER_TRACKS_MAX, OPT_IN_LOG_BYTES_MAX, TRACKS_REMEMBERED},
@@ -57,8 +57,6 @@ pub struct Room {
     pub taken: BTreeSet<String>,
     /// The number for a carrier whose usual name is taken. Nobody can have foreseen it.
     pub spare_part: u64,
-    /// The cluster's feature level.
-    pub level: u32,
 }
 
 impl Room {
@@ -93,8 +91,7 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
     for (at, carrier) in before.carriers.iter().enumerate() {
         checkpoint().await;
         by_artist.entry(carrier.artist.clone()).or_default().push(at);
-        let billable = if room.level >= feature::RIGHTS { room.terms.billable } else { carrier.terms.billable };
-        after.carriers.push(Carrier { terms: Spec { billable, ..room.terms.clone() }, ..carrier.clone() });
+        after.carriers.push(Carrier { terms: room.terms.clone(), ..carrier.clone() });
         let named = carrier.paused_tracks.iter().filter_map(|track| change.tracks.get_key_value(track));
         paused.extend(named.map(|(track, _)| (track.as_str(), at)));
     }
@@ -138,23 +135,22 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
     for (at, carrier) in after.carriers.iter().enumerate() {
         checkpoint().await;
         let new = if is_first_half { released.get(&at) } else { Some(carrier) };
-        writes.extend(new.and_then(|new| write(before, before.carriers.get(at), new, change.request_hash, room.level)));
+        writes.extend(new.and_then(|new| write(before, before.carriers.get(at), new, change.request_hash)));
     }
     Plan { after, writes, is_first_half, sharing_artists, paused_tracks: paused.len() }
 }
 
 /// The write that turns one carrier into the other, unless they are alike.
-fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_hash: u64, level: u32) -> Option<Update> {
+fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_hash: u64) -> Option<Update> {
     let is_alike = |old: &&Carrier| old.months.iter().zip(&new.months).all(|(old, new)| old.is_like(new));
     let changed_by = match old.filter(is_alike) {
-        Some(old) if old.terms == new.terms && (!old.may_forget || level < feature::RIGHTS) || old.hash() == 0 => {
+        Some(old) if old.terms == new.terms && !old.may_forget || old.hash() == 0 => {
             return None;
         }
         Some(old) => old.changed_by,
         None => (request_hash, old.map_or(0, |old| old.hash_without(request_hash))),
     };
-    let paused_tracks = if level >= feature::RIGHTS { new.paused_tracks.clone() } else { BTreeSet::new() };
-    let spec = Carrier { changed_by, paused_tracks, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
+    let spec = Carrier { changed_by, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
     let Version { incarnation, revision } = new.version;
     Some(Update {
         spec: Some(spec),

@@ -26,11 +26,7 @@ impl Desk {
     fn new(artists_max: usize) -> Self {
         let terms =
             terms_of(&wire_spec::to_book(&v1::CampaignSpec { goal_plays: MICROS_MAX, ..Default::default() }, 0));
-        Self {
-            book: Book::new(),
-            now_ms: NOW_MS,
-            room: Room { artists_max, terms, level: feature::FEATURE_LEVEL, ..Room::default() },
-        }
+        Self { book: Book::new(), now_ms: NOW_MS, room: Room { artists_max, terms, ..Room::default() } }
     }
 
     fn read(&self) -> Selection {
@@ -211,11 +207,8 @@ fn carriers_get_a_new_billable_outcome_once_the_upgrade_is_finished() {
     let old = desk.room.terms.billable;
     let new = andante_campaign::proto::Kind::Impression.into();
     desk.room.terms.billable = new;
-    for (level, billable) in [(feature::RIGHTS - 1, old), (feature::RIGHTS, new)] {
-        desk.room.level = level;
-        desk.make(&change(Add, []), usize::MAX);
-        assert_eq!(desk.read().carriers[0].terms.billable, billable);
-    }
+    desk.make(&change(Add, []), usize::MAX);
+    assert_eq!(desk.read().carriers[0].terms.billable, new);
     assert_ne!(old, new);
 }
 

@@ -56,16 +56,16 @@ fn a_limit_among_the_terms_keeps_payments_and_counts_earlier_debts() {
 }
 
 #[test]
-fn set_credit_cancels_payments_and_ignores_the_debts_from_before_the_first_limit() {
+fn without_its_offset_the_credit_counts_all_payments_and_debts() {
     let mut account = Kept::default();
-    assert_eq!(account.change(0, |edit| edit.set_credit(Some(5_000), None, 10_000, false)), 0);
-    assert_eq!((account.pay("a", 700, false), account.free(10_400)), (Ok(false), Some(5_300)));
-    assert_eq!(account.change(0, |edit| edit.set_credit(Some(8_000), None, 10_400, false)), 700);
-    assert_eq!((account.free(10_400), account.balance()), (Some(7_600), -700));
-    account.change(0, |edit| edit.set_credit(None, Some(1), 0, false));
-    assert_eq!(account.record.credit_micros(Some(1)), None, "no limit overrides the default one");
-    account.set_limit(0);
-    assert_eq!(account.free(10_400), Some(-9_700));
+    account.set_limit(8_000);
+    assert_eq!(account.pay("a", 700, false), Ok(false));
+    account.record.ignored_paid_micros = 700;
+    account.record.ignored_owed_micros = 10_000;
+    assert_eq!(account.free(10_400), Some(7_600));
+    account.change(0, Edit::clear_offset);
+    assert_eq!((account.free(10_400), account.balance()), (Some(-1_700), -700));
+    assert_eq!(account.journal.last().map(|entry| entry.changes.len()), Some(2));
 }
 
 #[test]
@@ -143,21 +143,20 @@ proptest! {
     #[test]
     fn the_migration_keeps_the_free_credit_and_the_references(
         limit in 0..10_000u64,
-        payments in prop::collection::vec(1..2_000u64, 0..20),
+        payments in prop::collection::vec(1..2_000u64, 0..=16),
         owed in prop::collection::vec(-50..900i64, 3),
     ) {
-        let mut old = OwnerRecord { credit_limit_micros: Some(0), ..OwnerRecord::default() };
+        let mut old = OwnerRecord { credit_limit_micros: Some(limit), ..OwnerRecord::default() };
         for (number, micros) in payments.iter().enumerate() {
-            old.pay_at_level_5(Payment { reference: payment_key(&number.to_string()), micros: *micros }).unwrap();
+            old.payments.push(Payment { reference: payment_key(&number.to_string()), micros: *micros });
         }
-        old.credit_limit_micros = Some(limit);
         let days: Vec<(u32, i64)> = [700, 995, 1_003].into_iter().zip(owed.iter().copied()).collect();
         let spend = Some(old.spend(&days[..2], 1_000));
         old.count = Some(OwnerCount { at_ms: 1_000 * DAY_MS, spend, ..OwnerCount::default() });
         let mut account = Kept::default();
         account.change(0, |edit| edit.migrate(&old, &days, 1_003));
         prop_assert_eq!(account.free(owed.iter().sum()), Some(limit.cast_signed() - owed[2]));
-        for (number, micros) in payments.iter().enumerate().rev().take(16) {
+        for (number, micros) in payments.iter().enumerate() {
             prop_assert_eq!(account.pay(&number.to_string(), *micros, false), Ok(true));
         }
     }

@@ -114,9 +114,6 @@ impl v1::access_service_server::AccessService for AccessHandler {
                 Ok(v1::AuthorityStep::Cancel) => Some(ReplacementStep::Cancel),
                 Err(_) => return Err(ApiError::invalid("step", "must be a known step")),
             };
-            if step.is_some() {
-                api.require_level(andante_base::feature::NEW_AUTHORITY, "replacements of the certificate authority")?;
-            }
             Ok(api.node.replace_authority(step, &caller(&extensions), deadline).await?)
         })
         .await
@@ -130,7 +127,6 @@ impl v1::access_service_server::AccessService for AccessHandler {
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::RotateTokenKeys, &metadata, "", |deadline| async move {
             if request.drop_old {
-                api.require_level(andante_base::feature::LATE_OUTCOMES, "rotations that drop the old keys")?;
                 let (next, dropped) = api.node.drop_token_keys(deadline).await?;
                 tracing::warn!(next, ?dropped, by = caller(&extensions), "all earlier token keys were dropped");
                 return Ok(v1::RotateTokenKeysResponse {

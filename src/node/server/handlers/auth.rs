@@ -12,7 +12,6 @@ use std::{
 
 use andante_base::{
     access::{Denied, Person, Role, TokenInfo},
-    feature,
     rpc::Method,
 };
 use andante_management::{ReadError, requests::error::ApiError};
@@ -26,7 +25,7 @@ use tokio::time::sleep;
 use tonic::{Extensions, Status, metadata::MetadataMap};
 use tower::{Layer, Service};
 
-use super::{call::require_level, contract, incoming::Arrival};
+use super::{contract, incoming::Arrival};
 use crate::node::Node;
 
 /// Health checks need no token: load balancers and kubelets have none, and the answer reveals nothing.
@@ -115,10 +114,6 @@ impl Guard {
 
     fn authorize<B>(&self, request: &mut Request<B>, method: Option<Method>, needs: Needs) -> Result<(), Status> {
         let person = request.extensions().get::<Arrival>().and_then(|arrival| arrival.person.clone());
-        if person.is_some() {
-            // Nodes of a lower level would ignore the person's owners.
-            require_level(&self.node, feature::LABEL_ACCESS, "people who sign on through a proxy")?;
-        }
         let may_be_outdated = person.is_none() && !self.knows_tokens();
         let denied = match (needs, self.authenticate(request, method, person.as_deref())) {
             (Needs::Nothing, _) => return Ok(()),

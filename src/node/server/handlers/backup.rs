@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use andante_api::v1;
 use andante_base::{
-    backup_records::{self, MANIFEST_LEVEL},
+    backup_records::{self},
     rpc::Method,
 };
 use andante_campaign::backup::LedgersDigest;
@@ -17,7 +17,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use tokio::time::{Duration, Instant};
-use tonic::{Request, Response, Status, metadata::MetadataMap};
+use tonic::{Request, Response, Status};
 
 use super::{access::caller, auth::Credential, call::Api, server::hexadecimal};
 use crate::node::{BackedUp, BackupReport, RestoreError};
@@ -33,10 +33,8 @@ impl v1::backup_service_server::BackupService for BackupHandler {
         request: Request<v1::DescribeClusterRequest>,
     ) -> Result<Response<v1::DescribeClusterResponse>, Status> {
         let api = &*self.0;
-        let program_level = released_level(request.metadata());
         api.answer(Method::DescribeCluster, request.metadata(), "", |deadline| async move {
             let cluster = directory(api, deadline).await.cluster.clone().ok_or(ApiError::Internal)?;
-            check_saves_all(program_level, cluster.feature_level)?;
             Ok(v1::DescribeClusterResponse {
                 cluster_id: hexadecimal(&cluster.id),
                 incarnation: cluster.incarnation,
@@ -79,17 +77,8 @@ impl v1::backup_service_server::BackupService for BackupHandler {
     ) -> Result<Response<v1::BeginRestoreResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
-        let program_level = released_level(&metadata);
         api.answer(Method::BeginRestore, &metadata, "", |deadline| async move {
             let dry_run = request.dry_run;
-            let level = request.feature_level;
-            // Such a program may encode the campaigns again, and then drops the fields that it does not know.
-            if program_level.is_some_and(|program_level| level > program_level.max(MANIFEST_LEVEL)) {
-                return Err(ApiError::NotRestorable(format!(
-                    "the backup has feature level {level}, and this older program could restore only a part of it. Run \
-                     the command with the program that the nodes run"
-                )));
-            }
             let backup = backed_up(request)?;
             let finished = api.node.begin_restore(&backup, dry_run, deadline).await?;
             tracing::info!(dry_run, finished, by = caller(&extensions), "restore of a backup requested");
@@ -188,26 +177,6 @@ async fn directory(api: &Api, deadline: Instant) -> Arc<Directory> {
     let now = Instant::now();
     let _stale = host.read_directory(now + DIRECTORY_TIMEOUT.min(deadline.duration_since(now) / 2)).await.is_err();
     host.directory().borrow().clone()
-}
-
-/// The feature level of the caller if it is a released program up to level 4. Only their user agents tell them apart.
-/// Those up to level 3 send the default of their gRPC library, and those of level 4 send no version.
-fn released_level(metadata: &MetadataMap) -> Option<u32> {
-    let agent = metadata.get("user-agent")?.to_str().ok()?;
-    let levels = [("tonic/", 3), ("andante-client tonic/", 4)];
-    levels.into_iter().find(|(prefix, _)| agent.starts_with(prefix)).map(|(_, level)| level)
-}
-
-/// Refuses a backup by a program below level 4 if the cluster has level 4 or higher. Such a program does not save the
-/// final ledgers, and the data of all later levels is stored among them.
-fn check_saves_all(program_level: Option<u32>, level: u32) -> Result<(), ApiError> {
-    if program_level.is_some_and(|program_level| program_level < MANIFEST_LEVEL) && level >= MANIFEST_LEVEL {
-        return Err(ApiError::Impossible(format!(
-            "the cluster has feature level {level}, and this older program would save only a part of its data. Make \
-             backups with the program that the nodes run"
-        )));
-    }
-    Ok(())
 }
 
 fn check_id(backup_id: &[u8]) -> Result<(), ApiError> {

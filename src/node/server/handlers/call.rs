@@ -9,6 +9,7 @@ use std::{
 };
 
 use andante_base::{
+    feature::PREVIOUS_RELEASE,
     rpc::{Method, Pool},
     settings::Settings,
     telemetry::CallSpan,
@@ -19,7 +20,7 @@ use andante_cluster::{
     env::{Clock, Opaque},
     peer::grpc_timeout,
 };
-use andante_management::{Management, requests::error::ApiError};
+use andante_management::{Management, WriteError, requests::error::ApiError};
 use futures::{FutureExt as _, TryFutureExt as _};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
@@ -49,6 +50,9 @@ const RESERVE_MAX: Duration = Duration::from_millis(50);
 const PATIENCE_PART: u32 = 2;
 const PATIENCE_MAX: Duration = Duration::from_secs(30);
 
+/// A client tries again after this time while the cluster waits for its nodes' upgrade.
+const UPGRADE_RETRY_MS: u64 = 1_000;
+
 type Work<'a> = Pin<&'a mut (dyn Future<Output = Result<(), ApiError>> + Send + 'a)>;
 
 /// State that all handlers share.
@@ -74,18 +78,9 @@ impl Drop for Events<'_> {
     }
 }
 
-/// Refuses a call if the cluster is below this feature level. `what` names the things that need it.
-pub(super) fn require_level(node: &Node, needed: u32, what: &str) -> Result<(), ApiError> {
-    ApiError::unless_level(node.router().feature_level(), needed, what)
-}
-
 impl Api {
     pub(super) fn management(&self) -> &Management {
         self.node.management()
-    }
-
-    pub(super) fn require_level(&self, needed: u32, what: &str) -> Result<(), ApiError> {
-        require_level(&self.node, needed, what)
     }
 
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
@@ -150,7 +145,9 @@ impl Api {
         let begun = self.clock.monotonic_micros();
         let rpc = self.node.metrics().rpc.begin(method);
         let span = CallSpan::of_client(method.full_name(), metadata);
+        let level = self.node.router().feature_level();
         let result = match deadline {
+            Ok(_) if level < PREVIOUS_RELEASE && !method.works_during_any_upgrade() => Err(awaits_upgrade(level)),
             Ok(deadline) => {
                 let work = async move {
                     let Some(job) = Job::current() else { return work.await };
@@ -185,6 +182,15 @@ impl Api {
             }
         }
     }
+}
+
+/// Nothing was changed, and clients try again, because the level rises as soon as the last node has started.
+fn awaits_upgrade(level: u32) -> ApiError {
+    let reason = format!(
+        "the cluster has feature level {level}, and serves nothing until every node runs this program. `andante cluster \
+         status` names the nodes that it waits for"
+    );
+    WriteError::Unavailable { reason, retry_after_ms: UPGRADE_RETRY_MS }.into()
 }
 
 /// Gives the current call the share of the owner that its request names, unless its token is bound to owners anyway.
@@ -226,7 +232,7 @@ impl Deadline {
             Method::BuildSlate | Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
             Method::ImportCampaigns | Method::ChangeSelection => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
-            Method::GetReport | Method::GetLift | Method::GetOwner | Method::SetTerms | Method::SetCreditLimit => {
+            Method::GetReport | Method::GetLift | Method::GetOwner | Method::SetTerms => {
                 (REPORT_DEADLINE_MS, DEADLINE_MAX)
             }
             Method::WithdrawTracks

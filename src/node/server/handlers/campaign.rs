@@ -11,7 +11,6 @@ use std::{
 use andante_api::v1;
 use andante_base::{
     access::{Denied, Grant, Role},
-    feature,
     rpc::Method,
     work,
 };
@@ -94,7 +93,7 @@ impl v1::campaign_service_server::CampaignService for CampaignHandler {
             campaign::update(
                 api.management(),
                 request,
-                forcing_caller(api, extensions, request.accepted_loss_micros)?,
+                forcing_caller(extensions, request.accepted_loss_micros)?,
                 deadline,
             )
             .await
@@ -309,7 +308,7 @@ impl Change {
         let Change { method, state, name, etag, request_id } = self;
         api.answer(*method, metadata, request_id, |deadline| async move {
             let expected = validate::state_change(name, etag, request_id).map_err(ApiError::Invalid)?;
-            let caller = forcing_caller(api, extensions, accepted_loss_micros)?;
+            let caller = forcing_caller(extensions, accepted_loss_micros)?;
             campaign::set_state(api.management(), name, *state, expected, request_id, caller, deadline).await
         })
         .await
@@ -317,16 +316,11 @@ impl Change {
 }
 
 /// The caller of a change that an operator can force by accepting a loss.
-fn forcing_caller(
-    api: &Api,
-    extensions: &tonic::Extensions,
-    accepted_loss_micros: Option<u64>,
-) -> Result<Caller, ApiError> {
-    if accepted_loss_micros.is_some() {
-        if extensions.get::<Grant>().is_some_and(|grant| !grant.0.roles.allow(Role::Operator)) {
-            return Err(ApiError::Denied(Denied::Role(Role::Operator)));
-        }
-        api.require_level(feature::KEPT_TERMS, "forced changes")?;
+fn forcing_caller(extensions: &tonic::Extensions, accepted_loss_micros: Option<u64>) -> Result<Caller, ApiError> {
+    if accepted_loss_micros.is_some()
+        && extensions.get::<Grant>().is_some_and(|grant| !grant.0.roles.allow(Role::Operator))
+    {
+        return Err(ApiError::Denied(Denied::Role(Role::Operator)));
     }
     Ok(Caller { accepted_loss_micros, ..book_caller(extensions) })
 }

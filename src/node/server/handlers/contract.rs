@@ -50,7 +50,9 @@ pub(super) fn check_method<B>(method: Option<Method>, request: &Request<B>) -> R
     // Paths are ASCII.
     let path = path.get(..PATH_BYTES_MAX).unwrap_or(path);
     let (service, name) = path.split_once('/').unwrap_or((path, ""));
-    let text = if Method::SERVICES.contains(&service) {
+    let text = if path == "andante.v1.OwnerService/SetCreditLimit" {
+        "SetCreditLimit is gone. Set the term `credit_limit_micros` with SetTerms".to_owned()
+    } else if Method::SERVICES.contains(&service) {
         format!("{service} has no method {name:?}")
     } else {
         format!("there is no service {service:?}. Use server reflection to list the services")
@@ -102,6 +104,7 @@ mod tests {
             ("/andante.v1.ScoreService/Scores", "andante.v1.ScoreService has no method \"Scores\""),
             ("/andante.v1.ScoreService/", "andante.v1.ScoreService has no method \"\""),
             ("/andante.v2.ScoreService/Score", "there is no service \"andante.v2.ScoreService\""),
+            ("/andante.v1.OwnerService/SetCreditLimit", "SetCreditLimit is gone. Set the term"),
             ("/", "there is no service \"\""),
             (long.as_str(), "there is no service"),
         ] {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1};
-use andante_base::{feature, rpc::Method};
+use andante_base::rpc::Method;
 use andante_campaign::spec::is_text;
 use andante_macros::grpc_service;
 use andante_management::requests::error::ApiError;
@@ -49,7 +49,6 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
                     format!("must have 1 to {REVERSAL_REASON_BYTES_MAX} bytes of text and no control characters");
                 return Err(ApiError::invalid("reason", rule));
             }
-            api.require_level(feature::LATE_OUTCOMES, "reversals")?;
             let _admitted = api.admit_events(count)?;
             let author = book_caller(&extensions).author.unwrap_or_default().name;
             tracing::info!(tokens = count, reason = request.reason, by = author, "reversal requested");

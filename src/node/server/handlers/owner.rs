@@ -63,18 +63,6 @@ impl v1::owner_service_server::OwnerService for OwnerHandler {
         .await
     }
 
-    async fn set_credit_limit(
-        &self,
-        request: Request<v1::SetCreditLimitRequest>,
-    ) -> Result<Response<v1::SetCreditLimitResponse>, Status> {
-        let api = &*self.0;
-        let (metadata, extensions, request) = request.into_parts();
-        api.answer(Method::SetCreditLimit, &metadata, "", |deadline| {
-            owner::set_credit_limit(api.management(), request, book_caller(&extensions), deadline)
-        })
-        .await
-    }
-
     async fn record_payment(
         &self,
         request: Request<v1::RecordPaymentRequest>,

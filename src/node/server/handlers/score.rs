@@ -8,7 +8,6 @@ use std::{
 
 use andante_api::v1;
 use andante_base::{
-    feature,
     funnel::{Counts, Step},
     rpc::{Method, Pool},
     work::Refused,
@@ -131,7 +130,6 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
     api.answer(Method::BuildSlate, request.metadata(), &call.score.fields.request_id, |deadline| async move {
         let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
         validate_scores::build_slate(call).map_err(|violations| invalid(api, &call.score.fields, violations))?;
-        require_offers(api)?;
         if !api.node.router().can_score() {
             let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
             return Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into());
@@ -153,15 +151,9 @@ async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::Sc
         // Admission comes first: under overload even validation costs too much.
         let _permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
         validate_scores::score(call).map_err(|violations| invalid(api, &call.fields, violations))?;
-        if call.fields.offers {
-            require_offers(api)?;
-        }
+
         show_to_witness(api, call);
-        let reply = api.node.router().score_call(call, deadline).await;
-        if let Some(witness) = &api.witness {
-            witness.placed(&call.fields.listener_id, &mut reply.placements.iter());
-        }
-        Ok(reply)
+        Ok(api.node.router().score_call(call, deadline).await)
     })
     .await
 }
@@ -176,7 +168,6 @@ async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response
             }
             ApiError::Invalid(violations)
         })?;
-        require_offers(api)?;
         let results = api.node.router().claim(claim, deadline).await;
         if let Some(witness) = &api.witness {
             witness.placed("", &mut results.iter().flat_map(|result| &result.placement));
@@ -211,8 +202,4 @@ fn invalid(api: &Api, request: &v1::ScoreRequest, violations: Vec<FieldViolation
         api.node.router().funnels.count_loss(surface, Counts::of([(Step::Requests, 1)]), Step::Valid, cause);
     }
     ApiError::Invalid(violations)
-}
-
-fn require_offers(api: &Api) -> Result<(), ApiError> {
-    api.require_level(feature::OFFERS, "offers and claims")
 }

@@ -25,14 +25,24 @@ const HISTORY_TIMES_MS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 
 /// Checks a score request. Allocates nothing if it is valid.
 pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
-    violations(call).finish()
+    let mut bad = violations(call);
+    let v1::ScoreRequest { slots, offers, .. } = call.fields;
+    if slots > 0 {
+        bad.check(
+            false,
+            || "slots".into(),
+            || "must be 0. To let Andante choose the placements, call BuildSlate".into(),
+        );
+    } else {
+        let why = "must be true. To get a finished slate, call BuildSlate. For a trial, also set `dry_run`";
+        bad.check(offers, || "offers".into(), || why.into());
+    }
+    bad.finish()
 }
 
 /// Checks a request for a finished slate.
 pub(crate) fn build_slate(call: &SlateCall) -> Result<(), Vec<FieldViolation>> {
     let mut bad = violations(&call.score);
-    let why = || format!("is required. Give the number of tracks that you will play, from 1 to {CANDIDATES_MAX}");
-    bad.check(call.score.fields.slate_length > 0, || "slate_length".into(), why);
     check_share(&mut bad, call.hold_out_share);
     bad.bytes("hold_out_salt", &call.hold_out_salt, 0, SALT_BYTES_MAX);
     let why = "must be above 0 if a listener is held out. Send it for both groups";
@@ -47,11 +57,6 @@ fn check_pins(bad: &mut Violations, call: &SlateCall) {
     bad.check(count == 0 || call.own_slate, || "pinned_track_ids".into(), || why.into());
     let why = || format!("must have at most {CANDIDATES_MAX} tracks, and not {count}");
     bad.check(count <= CANDIDATES_MAX, || "pinned_track_ids".into(), why);
-    if let Some(i) = call.pinned_positions().take(CANDIDATES_MAX).position(|position| position.is_none()) {
-        let length = call.score.fields.slate_length;
-        let why = || format!("must be in your slate, which is the first {length} candidates");
-        bad.check(false, || format!("pinned_track_ids[{i}]"), why);
-    }
 }
 
 /// Checks a history, and names only its first invalid entry. A time in another unit would silently disable a cap.
@@ -73,8 +78,7 @@ fn check_history<'a>(bad: &mut Violations, mut campaigns: impl ExactSizeIterator
 }
 
 fn violations(call: &ScoreCall) -> Violations {
-    let v1::ScoreRequest { request_id, listener_id, surface, market, slots, hold_ms, model, offers, arm, .. } =
-        &call.fields;
+    let v1::ScoreRequest { request_id, listener_id, surface, market, model, arm, .. } = &call.fields;
     let mut bad = Violations::default();
     bad.bytes("request_id", request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.bytes("listener_id", listener_id, 1, LISTENER_BYTES_MAX);
@@ -88,33 +92,20 @@ fn violations(call: &ScoreCall) -> Violations {
         || "market".into(),
         || "must be a country code of two capital letters, like SE".into(),
     );
-    check_hold(&mut bad, *hold_ms);
     bad.bytes("model", model, 0, MODEL_BYTES_MAX);
     bad.check(*arm <= ARM_MAX, || "arm".into(), || format!("must be at most {ARM_MAX}, but is {arm}"));
-    let count = check_candidates(&mut bad, call);
+    check_candidates(&mut bad, call);
     check_slate(&mut bad, &call.fields);
     if let Some(history) = &call.history {
         check_history(&mut bad, history.campaigns(), &history.times_ms);
-    }
-    let why = "can't be combined with `offers` or `slots`, because a dry run is a preview";
-    bad.check(!call.fields.dry_run || (!*offers && *slots == 0), || "dry_run".into(), || why.into());
-    if *offers {
-        let why = "must be 0 in a request for offers, because the caller chooses and claims the placements";
-        bad.check(*slots == 0, || "slots".into(), || why.into());
-        let why = "must be 0 in a request for offers. Give it with the claim instead";
-        bad.check(*hold_ms == 0, || "hold_ms".into(), || why.into());
-    } else {
-        bad.check(
-            *slots as usize <= count,
-            || "slots".into(),
-            || format!("must be at most the number of candidates ({count}), but is {slots}"),
-        );
     }
     bad
 }
 
 fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
     let length = request.slate_length as usize;
+    let why = || format!("is required. Give the number of tracks that you will play, from 1 to {CANDIDATES_MAX}");
+    bad.check(length > 0, || "slate_length".into(), why);
     let skipped = request.skipped_track_ids.len();
     for (field, count, unit) in [("slate_length", length, "be"), ("skipped_track_ids", skipped, "have")] {
         let why = || format!("must {unit} at most {CANDIDATES_MAX} tracks, and not {count}");
@@ -130,9 +121,9 @@ fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
     }
 }
 
-/// Checks the candidates in either form, and returns their number. Any relevance is valid here, because the router
+/// Checks the candidates in either form. Any relevance is valid here, because the router
 /// gives no lift to a candidate whose relevance is out of range.
-fn check_candidates(bad: &mut Violations, call: &ScoreCall) -> usize {
+fn check_candidates(bad: &mut Violations, call: &ScoreCall) {
     let is_packed = call.is_packed();
     let messages = call.messages;
     let track_ids = call.ids.len() - messages;
@@ -162,7 +153,6 @@ fn check_candidates(bad: &mut Violations, call: &ScoreCall) -> usize {
             );
         }
     }
-    count
 }
 
 fn check_share(bad: &mut Violations, share: f64) {
@@ -232,8 +222,8 @@ mod tests {
             surface: "radio".into(),
             market: "SE".into(),
             candidates: vec![candidate("a", 0.0), candidate("b", -0.5)],
-            slots: 2,
-            hold_ms: 0,
+            offers: true,
+            slate_length: 2,
             model: "m".repeat(64),
             arm: ARM_MAX,
             ..Default::default()
@@ -250,7 +240,7 @@ mod tests {
         let repeated = vec![candidate("a", 0.5), candidate("a", 0.7)];
         assert_eq!(fields(score(&v1::ScoreRequest { candidates: repeated, ..request() })), [""; 0]);
         let full = (0..CANDIDATES_MAX).map(|i| candidate(&format!("track{i}"), 0.5)).collect();
-        assert_eq!(fields(score(&v1::ScoreRequest { candidates: full, hold_ms: 1_000, ..request() })), [""; 0]);
+        assert_eq!(fields(score(&v1::ScoreRequest { candidates: full, ..request() })), [""; 0]);
     }
 
     #[test]
@@ -271,7 +261,7 @@ mod tests {
             ("market", |r| r.market = "se".into()),
             ("market", |r| r.market = "SWE".into()),
             ("market", |r| r.market = String::new()),
-            ("candidates", |r| (r.candidates, r.slots) = (vec![], 0)),
+            ("candidates", |r| r.candidates = vec![]),
             ("candidates", |r| r.candidates = vec![candidate("a", 1.0); 501]),
             ("candidates[1].track_id", |r| r.candidates[1].track_id = String::new()),
             ("candidates[0].track_id", |r| r.candidates[0].track_id = "x".repeat(65)),
@@ -284,15 +274,11 @@ mod tests {
                 (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(), String::new()], vec![1.0; 2])
             }),
             ("arm", |r| r.arm = 65_536),
-            ("slots", |r| r.offers = true),
-            ("hold_ms", |r| (r.offers, r.slots, r.hold_ms) = (true, 0, 1_000)),
-            ("slots", |r| r.slots = 3),
-            ("dry_run", |r| r.dry_run = true),
-            ("dry_run", |r| (r.dry_run, r.offers, r.slots) = (true, true, 0)),
-            ("slots", |r| r.slots = u32::MAX),
-            ("hold_ms", |r| r.hold_ms = 999),
-            ("hold_ms", |r| r.hold_ms = 3_600_001),
-            ("hold_ms", |r| r.hold_ms = u64::MAX),
+            ("slots", |r| r.slots = 1),
+            ("slots", |r| (r.slots, r.offers) = (1, false)),
+            ("offers", |r| r.offers = false),
+            ("slate_length", |r| r.slate_length = 0),
+            ("slate_length", |r| (r.slate_length, r.cutoff) = (0, 0.5)),
             ("model", |r| r.model = "x".repeat(65)),
         ];
         for (row, (field, change)) in table.iter().enumerate() {
@@ -303,9 +289,11 @@ mod tests {
     }
 
     #[test]
-    fn violations_say_the_limit_and_what_was_sent() {
-        let error = score(&v1::ScoreRequest { slots: 9, ..request() }).unwrap_err();
-        assert_eq!(error[0].description, "must be at most the number of candidates (2), but is 9");
+    fn a_request_in_a_deleted_form_is_told_its_replacement() {
+        for slots in [0, 2] {
+            let error = score(&v1::ScoreRequest { slots, offers: false, ..request() }).unwrap_err();
+            assert!(error[0].description.contains("call BuildSlate"), "{error:?}");
+        }
     }
 
     #[test]

@@ -10,8 +10,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use andante_base::{
-    directory_setting,
-    feature::{self, CLUSTER_SETTINGS},
+    directory_setting, feature,
     metrics::Metrics,
     records,
     settings::{
@@ -254,9 +253,6 @@ fn changed(
     change: impl Fn(&mut ClusterSettings),
     expected_revision: Option<u64>,
 ) -> Result<ClusterSettings, SettingsChangeError> {
-    if level < CLUSTER_SETTINGS {
-        return Err(SettingsChangeError::FeatureLevel { level, needed: CLUSTER_SETTINGS });
-    }
     let there = there.ok_or_else(|| SettingsChangeError::Unusable("there are none".into()))?;
     let mut settings = there.settings.clone();
     change(&mut settings);

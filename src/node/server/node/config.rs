@@ -8,7 +8,10 @@ use std::{
 };
 
 use andante_actor::shard::BookObserver;
-use andante_base::{feature::FEATURE_LEVEL, settings::Settings};
+use andante_base::{
+    feature::{FEATURE_LEVEL, PREVIOUS_RELEASE},
+    settings::Settings,
+};
 use andante_cluster::host::{HostConfig, Join};
 use tokio::runtime::Handle;
 
@@ -85,6 +88,7 @@ impl NodeConfig {
         host.hold_upgrade = self.hold_upgrade;
         host.plaintext_peers = self.peers.plaintext;
         host.feature_level = self.feature_level;
+        host.working_level = PREVIOUS_RELEASE;
         host.snapshot_every = self.settings.snapshot_every_entries;
         host.min_free_bytes = self.settings.min_free_bytes;
         host

@@ -1,6 +1,6 @@
 //! Restoring a backup into this cluster.
 //!
-//! 1. **Begin**: the cluster must have no campaigns. It is paused, and every node's incarnation is raised above the
+//! 1. **Begin**: the cluster must have no campaigns and no owners. It is paused, and every node's incarnation is raised above the
 //!    backup's. Then each shard accepts nothing but the restore.
 //! 2. **Campaigns** are written in any order; repeating a write is safe.
 //! 3. **Finish**: the node reads everything back from the shards and compares it with the backup. Only then the shards
@@ -155,7 +155,7 @@ impl Node {
     ) -> Result<bool, RestoreError> {
         let refuse = |why: String| Err(RestoreError::NotRestorable(why));
         let level = self.host.directory().borrow().cluster.as_ref().map_or(0, |cluster| cluster.feature_level);
-        let needed = backup.feature_level.max(feature::RESTORE);
+        let needed = backup.feature_level;
         if level < needed {
             return refuse(format!(
                 "the backup needs a cluster of feature level {needed}, but this one has level {level}. {}",
@@ -176,6 +176,14 @@ impl Node {
         }
         let shards = self.summaries(deadline).await?;
         let progress = progress(&shards, &backup.backup_id).map_err(RestoreError::NotRestorable)?;
+        // The account of such an owner would stay, and the backup's account of that name would be lost.
+        if shards.iter().all(|summary| summary.restoration.is_none())
+            && let Some(owner) = self.management.any_owner(deadline).await?
+        {
+            return refuse(format!(
+                "the cluster already has the owner {owner:?}. Restore the backup into an empty cluster"
+            ));
+        }
         if dry_run || progress == Progress::Finished {
             return Ok(progress == Progress::Finished);
         }
@@ -190,7 +198,7 @@ impl Node {
         }
         self.restore_blocks(&backup.blocked_tracks, deadline).await?;
         let lost = LostTime { from_ms: backup.backup_ms, until_ms: self.agreed_ms(), late_window_ms: 0 };
-        let lost = Some(lost).filter(|lost| lost.from_ms > 0 && level >= feature::JOURNAL);
+        let lost = Some(lost).filter(|lost| lost.from_ms > 0);
         let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
         let shards = (0..self.info.shards).map(ShardId);
         try_join_all(
@@ -216,30 +224,15 @@ impl Node {
         if let Some(shortage) = self.host.shortage() {
             return Err(WriteError::Full { reason: shortage.to_string() }.into());
         }
-        let level = feature::level(&self.host.directory().borrow());
         let mut shards: BTreeMap<ShardId, RestoreCampaigns> = BTreeMap::new();
         for bytes in campaigns {
             let campaign = CampaignBackup::decode(&bytes[..]).ok();
             let name = campaign.as_ref().and_then(|c| c.campaign.as_ref()?.spec.as_ref()).map(|spec| &spec.name);
             let shard = name.map(|name| self.host.shard_of(campaign_key(name)));
-            let needed = |campaign: &Campaign| {
-                let by_setting = campaign.spec.as_ref().and_then(|spec| feature::needed_by(spec, level));
-                let has_history = campaign.creator.is_some() || !campaign.archive.is_empty();
-                by_setting.map(|setting| setting.level).max(has_history.then_some(feature::HISTORY))
-            };
-            let needed = campaign.as_ref().and_then(|backup| needed(backup.campaign.as_ref()?));
-            if let Some(needed) = needed.filter(|needed| *needed > level) {
-                let why = format!("this backup needs a cluster of feature level {needed}");
-                return Err(RestoreError::NotRestorable(why));
-            }
             match shard.zip(campaign) {
                 Some((shard, campaign)) => shards.entry(shard).or_default().campaigns.push(campaign),
                 None => return Err(RestoreError::NotRestorable("a campaign can't be decoded".into())),
             }
-        }
-        if !final_ledgers.is_empty() && level < feature::RESTORED_LEDGERS {
-            let why = format!("final ledgers need a cluster of feature level {}", feature::RESTORED_LEDGERS);
-            return Err(RestoreError::NotRestorable(why));
         }
         let mut records = BackupRecords::default();
         let mut ledgers: Vec<&Vec<u8>> = Vec::new();
@@ -255,9 +248,6 @@ impl Node {
                 }
                 None => ledgers.push(entry),
             }
-        }
-        if records != BackupRecords::default() && level <= backup_records::MANIFEST_LEVEL {
-            return Err(RestoreError::NotRestorable(format!("this backup needs a feature level above {level}")));
         }
         for bytes in ledgers.into_iter().chain(&records.journal) {
             let ledger = Campaign::decode(&bytes[..]).map_err(undecodable)?;
@@ -279,10 +269,10 @@ impl Node {
         }
         self.restore_records(backup_id, &records, deadline).await?;
         for batch in shards.values_mut() {
-            batch.feeds_accounts = level >= feature::ONE_SUM;
-            batch.splits_owners = level >= feature::KEPT_TERMS;
+            batch.feeds_accounts = true;
+            batch.splits_owners = true;
             // Rows with an older time would belong to days that an exporter has already marked as complete.
-            batch.now_ms = if level >= feature::DESCRIPTIONS { self.now_ms() } else { 0 };
+            batch.now_ms = self.now_ms();
         }
         let restore =
             |(shard, batch)| self.management.backups.restore(shard, backup_id, Step::Campaigns(batch), deadline);

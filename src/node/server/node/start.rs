@@ -12,7 +12,7 @@ use andante_actor::{
 use andante_base::{
     access::Access,
     clock::NodeClock,
-    feature::{CLUSTER_SETTINGS, FORECASTS, SAFE_DEFAULTS},
+    feature::{PREVIOUS_RELEASE, SAFE_DEFAULTS},
     metrics::Metrics,
     settings::{Settings, SettingsInForce},
     work::Workload,
@@ -21,6 +21,7 @@ use andante_campaign::token::TokenKeys;
 use andante_cluster::{
     Machine, ShardId,
     env::{Blocking, Env},
+    host::withheld_level,
     host::{Host, StartError},
 };
 use andante_macros::boxed;
@@ -94,7 +95,7 @@ impl Node {
         host.set_heal_after(cluster_settings.get().heal_after());
         host.set_balancing(cluster_settings.get().balancing());
 
-        let rows_max = if config.feature_level >= FORECASTS { settings.forecast_rows as usize } else { 0 };
+        let rows_max = settings.forecast_rows as usize;
         let counters = Counters::load(&config.data_dir, rows_max, clock.clone(), env.blocking.clone()).await;
         let topology = Topology::new(host.clone(), shards, catalog, clock.clone(), env.clock.clone(), metrics.clone());
         let time_file = verified_time::TimeFile::new(clock.clone(), env.blocking.clone(), &config.data_dir);
@@ -198,19 +199,19 @@ impl Node {
             full_tables: Default::default(),
             client_port: config.client_port.into(),
         }));
-        if config.feature_level >= CLUSTER_SETTINGS {
-            let host = self.host.clone();
-            let topology = self.topology.clone();
-            let metrics = self.metrics.clone();
-            let configured = Configured { settings: self.settings.cluster(), set_keys: config.set_keys };
-            self.tasks.push(cluster_settings::start(
-                host,
-                topology,
-                metrics,
-                self.cluster_settings.clone(),
-                configured,
-            ));
-        }
+        let host = self.host.clone();
+        let topology = self.topology.clone();
+        let metrics = self.metrics.clone();
+        let configured = Configured { settings: self.settings.cluster(), set_keys: config.set_keys };
+        self.tasks.push(cluster_settings::start(host, topology, metrics, self.cluster_settings.clone(), configured));
+    }
+
+    /// Whether the cluster's level is too low, and no other node keeps it from rising.
+    fn is_upgrading_alone(&self) -> bool {
+        let directory = self.host.directory().borrow().clone();
+        self.router.feature_level() < PREVIOUS_RELEASE
+            && directory.members().count() == 1
+            && withheld_level(&directory).is_none()
     }
 
     async fn wait_until_leading(&self, deadline: Instant) -> anyhow::Result<()> {
@@ -220,9 +221,9 @@ impl Node {
             leads.with_context(|| format!("shard {} found no leader", shard.id))??;
         }
         timeout_at(deadline, self.topology.until_ready()).await.context("the catalog did not get in sync")?;
-        // A single node can then tell a wrong access token at its first call.
+        // A single node can then tell a wrong access token at its first call, and has upgraded older data.
         let caught_up = async {
-            while !self.has_caught_up() {
+            while !self.has_caught_up() || self.is_upgrading_alone() {
                 sleep(CATCH_UP_PAUSE).await;
             }
         };
@@ -254,17 +255,13 @@ async fn load_from_directory(
     host: &Arc<Host>,
     deadline: Instant,
 ) -> anyhow::Result<(SettingsInForce, Arc<NodeClock>, TokenKeys, Arc<Access>)> {
-    let cluster_settings = if config.feature_level >= CLUSTER_SETTINGS {
-        // A cluster of feature level 1 has no settings either, but it has token keys.
-        let is_new = !keys::exist(&host.directory().borrow());
-        let mut configured = config.settings.cluster();
-        if is_new && config.feature_level >= SAFE_DEFAULTS {
-            configured = configured.with_safe_defaults();
-        }
-        SettingsInForce::new(cluster_settings::load_or_create(host, configured, deadline).await?)
-    } else {
-        SettingsInForce::fixed(config.settings.cluster())
-    };
+    // A cluster of feature level 1 has no settings either, but it has token keys.
+    let is_new = !keys::exist(&host.directory().borrow());
+    let mut configured = config.settings.cluster();
+    if is_new && config.feature_level >= SAFE_DEFAULTS {
+        configured = configured.with_safe_defaults();
+    }
+    let cluster_settings = SettingsInForce::new(cluster_settings::load_or_create(host, configured, deadline).await?);
     let keys = keys::load_or_create(host, &*env.rng, env.clock.now_ms(), deadline).await?;
     let clock = Arc::new(NodeClock::new(env.clock.clone(), cluster_settings.clone()));
     let access = Arc::new(Access::start(host.clone(), clock.clone(), env.rng.clone()));

@@ -3,7 +3,7 @@
 //! A new table either evicts, or gets a row here and a remedy under `AndanteTableFills` in `deploy/alerts.md`.
 
 use andante_api::v1::Remark;
-use andante_base::{access::Access, blocked, feature, finding::Kind, owners, surface_list};
+use andante_base::{access::Access, blocked, finding::Kind, surface_list};
 use andante_campaign::{
     book::Book,
     limits::{ACCOUNTS_PER_SHARD_MAX, ADJUSTMENTS_MAX, CAMPAIGNS_PER_SHARD_MAX, FEED_READERS_MAX, HISTORY_KEPT_MS},
@@ -31,9 +31,7 @@ pub(super) fn fills(
     };
     let [operator_tokens, access_tokens] = access.fill(now_ms);
     let [blocked_tracks, owner_blocks, suspensions] = blocked::fill(&directory);
-    let has_accounts = feature::level(&directory) >= feature::ACCOUNTS;
-    let owners =
-        if has_accounts { fullest(Book::account_count, ACCOUNTS_PER_SHARD_MAX) } else { owners::fill(&directory) };
+    let owners = fullest(Book::account_count, ACCOUNTS_PER_SHARD_MAX);
     let surfaces = surface_list::names(&directory).taken(surface_list::day(now_ms));
     [
         ("access_tokens", access_tokens),

@@ -23,13 +23,9 @@ pub fn adapted(checks: Vec<DeliveryCheck>, facts: &Facts, has_limit: bool) -> Ve
                 return None;
             }
             // These do not depend on anything that an opt-in has or can change.
-            Condition::FrequencyCap | Condition::ListenerLimit | Condition::Slots if !blocks => return None,
+            Condition::FrequencyCap | Condition::ListenerLimit if !blocks => return None,
             Condition::InFlight if !blocks => {
                 advised(condition, false, "It renews each month until it is changed.", "")
-            }
-            Condition::BillableRequests if facts.off_target == Some(OffTarget::NoSlate) => {
-                let finding = format!("{} give no slate length.", if is_on_target { "Some requests" } else { "They" });
-                if blocks { ordinary } else { advised(condition, !is_on_target, finding, advice::OPT_IN_NO_LENGTH) }
             }
             Condition::ListenerCost => of_limit(facts, has_limit, is_on_target).unwrap_or(ordinary),
             Condition::Price if is_known => {

@@ -6,7 +6,7 @@ use andante_base::{
     owners::{self, RecordError},
     records::{OwnerCount, OwnerRecord},
 };
-use andante_campaign::proto::{Campaign, Refusal, Spec};
+use andante_campaign::proto::{Campaign, Exposure, Refusal, Spec};
 use andante_cluster::host::SettingError;
 use andante_rules::{
     account::Edit as AccountEdit,
@@ -50,7 +50,6 @@ impl From<RecordError> for Unreserved {
     fn from(error: RecordError) -> Self {
         match error {
             RecordError::Setting(error) => error.into(),
-            RecordError::Moved => Self::Failed(unchecked(error)),
             other => Self::Failed(WriteError::Limited { reason: other.to_string() }),
         }
     }
@@ -76,8 +75,13 @@ impl<'a> Admission<'a> {
     /// The booking of a write, if a credit limit or a quota applies to it.
     pub(in crate::requests) fn booking<'b>(&self, old: Option<&'b Campaign>, new: &'b Spec) -> Option<Booking<'b>> {
         let quota = self.terms(&new.owner).map_or(0, |terms| terms.max_campaigns());
-        let booking =
-            Booking { old, new, quota, default_limit_micros: self.management.default_limit_micros(), exposure: None };
+        let booking = Booking {
+            old,
+            new,
+            quota,
+            default_limit_micros: self.management.default_limit_micros(),
+            exposure: Exposure::default(),
+        };
         booking.is_limited(&record(self.management, &new.owner)).then_some(booking)
     }
 

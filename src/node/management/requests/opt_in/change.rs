@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use andante_api::v1::{OptInTrack, SelectionAction, SelectionChange, SelectionDifference};
-use andante_base::{feature, words, work::checkpoint};
+use andante_base::{words, work::checkpoint};
+use andante_campaign::limits::OPT_IN_TRACKS_MAX;
 use andante_campaign::proto::Caller;
 use andante_macros::boxed;
 use tokio::time::Instant;
@@ -30,8 +31,6 @@ const RETRY_AFTER_MS: u64 = 500;
 /// The artists of one owner that get carriers of their own, and the part of a node's campaigns that they may be.
 const ARTISTS_MAX: u64 = 100_000;
 const ARTISTS_PART: u64 = 20;
-/// The same artists before [`feature::LARGE_OPT_INS`].
-const FORMER_ARTISTS_MAX: u64 = 10_000;
 /// The records that an owner may cause, as a base and for each track that it may opt in. That is enough to replace all
 /// tracks and artists every month for as long as records are kept.
 const RECORDED_BASE_BYTES: u64 = 4 << 20;
@@ -49,7 +48,7 @@ pub async fn run(
     tracks: Vec<OptInTrack>,
     deadline: Instant,
 ) -> Result<SelectionDifference, ApiError> {
-    let owner = &owner_of(management, &asked.owner, caller)?;
+    let owner = &owner_of(&asked.owner, caller)?;
     request::check(&asked, &tracks)?;
     read_directory(management, deadline).await?;
     Box::pin(admission::Admission::new(management, caller).catch_up(owner, deadline)).await?;
@@ -61,7 +60,7 @@ pub async fn run(
     drop(tracks);
     if asked.action() != SelectionAction::Remove {
         // Planning takes far longer than reading, so this refusal comes before it.
-        check_count(management, resolved.change.tracks.len() as u64)?;
+        check_count(resolved.change.tracks.len() as u64)?;
     }
     let etag = &asked.etag;
     let may_withdraw_most = asked.may_withdraw_most || asked.dry_run || !etag.is_empty();
@@ -97,19 +96,15 @@ pub(in crate::requests) async fn follow_pause(
 pub(super) fn max_tracks(management: &Management, caller: &Caller, owner: &str) -> u64 {
     let terms =
         admission::terms_of(management, &admission::record(management, owner)).filter(|_| !caller.owners.is_empty());
-    terms.map_or(feature::opt_in_tracks_max(management.shards.feature_level()), |terms| terms.max_opt_in_tracks())
+    terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
 }
 
 /// Refuses a selection that no owner may have.
-fn check_count(management: &Management, count: u64) -> Result<(), ApiError> {
-    let max = feature::opt_in_tracks_max(management.shards.feature_level());
-    if count <= max {
+fn check_count(count: u64) -> Result<(), ApiError> {
+    if count <= OPT_IN_TRACKS_MAX {
         return Ok(());
     }
-    let mut reason = format!("a selection has at most {max} tracks, but this one would have {count}");
-    if count <= feature::opt_in_tracks_max(feature::LARGE_OPT_INS) {
-        reason += &format!(". More are allowed once the cluster uses feature level {}", feature::LARGE_OPT_INS);
-    }
+    let reason = format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but this one would have {count}");
     Err(WriteError::Limited { reason }.into())
 }
 
@@ -222,11 +217,8 @@ impl Job<'_> {
         let management = self.management;
         let terms = follow::carrier_terms(self.management, self.owner);
         let tracks_max = max_tracks(self.management, self.caller, self.owner);
-        let level = management.shards.feature_level();
-        // An older program would group the further artists again with each change.
-        let artists_max = if level >= feature::LARGE_OPT_INS { ARTISTS_MAX } else { FORMER_ARTISTS_MAX };
-        let artists_max = artists_max.min(tracks_max).min(management.settings.max_campaigns / ARTISTS_PART) as usize;
-        Room { artists_max, tracks_max: tracks_max as usize, terms, taken: BTreeSet::new(), spare_part: stamp, level }
+        let artists_max = ARTISTS_MAX.min(tracks_max).min(management.settings.max_campaigns / ARTISTS_PART) as usize;
+        Room { artists_max, tracks_max: tracks_max as usize, terms, taken: BTreeSet::new(), spare_part: stamp }
     }
 
     /// Refuses a change that promotes more than the owner may. One that only withdraws tracks always passes.
@@ -239,7 +231,7 @@ impl Job<'_> {
             RECORDED_BASE_BYTES + max * RECORDED_TRACK_BYTES + room.artists_max as u64 * RECORDED_ARTIST_BYTES;
         let reason = if !caller.owners.is_empty() && management.blocked.is_suspended(owner) {
             format!("the owner {owner:?} is suspended, so it can only withdraw tracks. Ask the operator")
-        } else if let Err(refusal) = check_count(management, count) {
+        } else if let Err(refusal) = check_count(count) {
             return Err(refusal);
         } else if count > max {
             let finding =

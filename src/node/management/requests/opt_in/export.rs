@@ -1,7 +1,7 @@
 //! `ExportOptIns`: turns the logs of carriers into records, one shard after the other.
 
 use andante_api::v1::{self, OptInRecord};
-use andante_base::{calendar, feature, work::checkpoint};
+use andante_base::{calendar, work::checkpoint};
 use andante_campaign::{
     day::DAY_MS,
     limits::CARRIER_KEPT_MS,
@@ -58,11 +58,10 @@ pub async fn page(
     caller: &Caller,
     deadline: Instant,
 ) -> Result<v1::ExportOptInsResponse, ApiError> {
-    management.require_level(feature::OPT_INS, "opt-ins")?;
     let owner = match &*asked.owner {
         // A token that is bound to several owners reads all carriers, and gets the records of its own.
-        "" => owner_of(management, "", caller).unwrap_or_default(),
-        given => owner_of(management, given, caller)?,
+        "" => owner_of("", caller).unwrap_or_default(),
+        given => owner_of(given, caller)?,
     };
     let mut at = match &*asked.page_token {
         "" => Position { now_ms: management.agreed_ms(), shard: 0, after: Default::default(), skipped: 0 },

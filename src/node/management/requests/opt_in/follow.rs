@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
 use andante_actor::shard::Role;
 use andante_api::v1::{CampaignSpec, SelectionAction};
-use andante_base::{feature, wire_spec, work::Job};
+use andante_base::{wire_spec, work::Job};
 use andante_campaign::{
     limits::MICROS_MAX,
     proto::{Author, Spec},
@@ -69,8 +69,8 @@ pub(crate) struct TermsKeeper {
     management: Arc<Management>,
     terms_version: u64,
     terms_hash: u64,
-    /// The hash of the terms, the late window and the feature level for which each shard has been checked.
-    checked: BTreeMap<ShardId, (u64, u64, u32)>,
+    /// The hash of the terms and the late window for which each shard has been checked.
+    checked: BTreeMap<ShardId, (u64, u64)>,
 }
 
 impl Chore for TermsKeeper {
@@ -84,16 +84,14 @@ impl Chore for TermsKeeper {
     async fn round(&mut self, job: &Arc<Job>) -> Result<(), String> {
         let management = &*self.management;
         management.paged.forget_old();
-        // Before feature level 6, each booking under a limit changes the version too.
         if self.terms_version != management.accounts.terms_version() {
             self.terms_version = management.accounts.terms_version();
             self.terms_hash = hash_of_terms(management);
         }
-        let level = management.shards.feature_level();
-        let wanted = (self.terms_hash, management.cluster_settings().late_window_ms, level);
+        let wanted = (self.terms_hash, management.cluster_settings().late_window_ms);
         let mut result = Ok(());
         for shard in management.topology.shards.iter() {
-            if level < feature::OPT_INS || shard.role() != Role::Leading || shard.book().is_restoring() {
+            if shard.role() != Role::Leading || shard.book().is_restoring() {
                 self.checked.remove(&shard.id);
             } else if self.checked.get(&shard.id) != Some(&wanted) {
                 self.checked.remove(&shard.id);
@@ -170,8 +168,7 @@ async fn update(
 ) -> Result<bool, WriteError> {
     let before = Selection::new(&owner, views, 0, management.agreed_ms()).await;
     let change = Change { action: SelectionAction::Add, ..Change::default() };
-    let room =
-        Room { terms: carrier_terms(management, &owner), level: management.shards.feature_level(), ..Room::default() };
+    let room = Room { terms: carrier_terms(management, &owner), ..Room::default() };
     let writes = Box::pin(selection::plan(&before, &change, &room)).await.writes;
     // Fences keep a track out of two carriers. These writes move no track, so they use a stamp that no fence stops.
     // Each write names the revision that it has read, so it cannot overwrite a concurrent change.

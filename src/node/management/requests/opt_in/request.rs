@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, OptInTrack, RefusedTrack, SelectionAction, SelectionChange};
-use andante_base::{feature, work::checkpoint};
+use andante_base::work::checkpoint;
+use andante_campaign::limits::OPT_IN_TRACKS_MAX;
 use andante_campaign::{
     limits::{MARKETS_MAX, SURFACES_MAX},
     proto::{Caller, Track},
@@ -215,7 +216,7 @@ impl Resolver<'_> {
                 has_any = true;
                 change.tracks.insert(id, artist);
             }
-            self.check_size(change)?;
+            check_size(change)?;
             next = page.next;
         }
         let why = || ApiError::invalid("all_tracks", format!("the track register has no eligible track of {owner:?}"));
@@ -252,17 +253,16 @@ impl Resolver<'_> {
             let why = format!("the track register has no eligible track of {owner:?} by {name:?}{remark}");
             return Err(ApiError::invalid("artists", why));
         }
-        self.check_size(change)
+        check_size(change)
     }
+}
 
-    fn check_size(&self, change: &Change) -> Result<(), ApiError> {
-        let max = feature::opt_in_tracks_max(self.management.shards.feature_level());
-        if change.tracks.len() as u64 <= max {
-            return Ok(());
-        }
-        let why = format!("a selection has at most {max} tracks, but the register has more of them");
-        Err(ApiError::TooMany(format!("{why}. Choose artists, or list the tracks in a file")))
+fn check_size(change: &Change) -> Result<(), ApiError> {
+    if change.tracks.len() as u64 <= OPT_IN_TRACKS_MAX {
+        return Ok(());
     }
+    let why = format!("a selection has at most {OPT_IN_TRACKS_MAX} tracks, but the register has more of them");
+    Err(ApiError::TooMany(format!("{why}. Choose artists, or list the tracks in a file")))
 }
 
 /// Identifies a request with an etag, or is 0.

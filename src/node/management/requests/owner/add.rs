@@ -2,10 +2,7 @@
 //! without terms.
 
 use andante_api::v1;
-use andante_base::{
-    access::{AccessError, NewToken, Role, Roles, TOKEN_NAME_BYTES_MAX},
-    feature,
-};
+use andante_base::access::{AccessError, NewToken, Role, Roles, TOKEN_NAME_BYTES_MAX};
 use andante_campaign::proto::Caller;
 use andante_files::value::slug;
 use andante_macros::boxed;
@@ -13,7 +10,7 @@ use andante_rules::{account::Edit, standing::signed_money};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{begin, known, name, set_terms, shown};
+use super::{known, name, read_directory, set_terms, shown};
 use crate::{
     Management, WriteError,
     requests::{admission::record, error::ApiError},
@@ -31,8 +28,7 @@ pub async fn add(
     let roles = Roles::from_iter([Role::Campaign]);
     let new = NewToken { name: token_name(&name), roles, owners: vec![name.clone()], ttl_ms: request.ttl_ms };
     new.check()?;
-    begin(management, deadline).await?;
-    management.require_level(feature::ACCOUNTS, "owners that are added in one step")?;
+    read_directory(management, deadline).await?;
     management.accounts.catch_up_all(deadline).await?;
     management.check_spelling(&name, deadline).await?;
 

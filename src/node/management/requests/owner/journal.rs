@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1;
-use andante_base::{feature, owners::DEFAULTS, work::checkpoint};
+use andante_base::{owners::DEFAULTS, work::checkpoint};
 use andante_campaign::proto::{AccountEntry, Caller, FieldChange, LostTime};
 use andante_macros::boxed;
 use andante_rules::account::{entry_of, lacks_payments_until_ms};
 use tokio::time::Instant;
 
-use super::{PAGE_SIZE_MAX, begin, name, page_size};
+use super::{PAGE_SIZE_MAX, name, page_size, read_directory};
 use crate::{
     Management,
     counts::names_of,
@@ -32,8 +32,7 @@ pub async fn list_journal(
         "" => 0,
         token => token.parse().map_err(|_| ApiError::invalid("page_token", "is not from this server"))?,
     };
-    begin(management, deadline).await?;
-    management.require_level(feature::ACCOUNTS, "the journals of owners")?;
+    read_directory(management, deadline).await?;
     let (_, mut entries) = management.accounts.account(&name, Some(0), deadline).await?;
     let journal = management.accounts.journal(names_of(&record(management, &name)), deadline).await?;
     let missing_times = missing_times(&entries, journal.lost);
@@ -68,9 +67,6 @@ pub(super) async fn read_missing_times(
     owner: &str,
     deadline: Instant,
 ) -> Result<Vec<v1::MissingTime>, ApiError> {
-    if !management.has_accounts() {
-        return Ok(Vec::new());
-    }
     let (_, entries) = management.accounts.account(owner, Some(0), deadline).await?;
     let lost = management.accounts.journal(Vec::new(), deadline).await?.lost;
     Ok(missing_times(&entries, lost))

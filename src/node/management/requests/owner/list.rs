@@ -14,7 +14,7 @@ use andante_rules::credit::Credit as _;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::{begin, described, page_size, usage};
+use super::{described, page_size, read_directory, usage};
 use crate::{
     Management, OPTIONAL_WAIT,
     requests::{admission::record, error::ApiError},
@@ -36,7 +36,7 @@ pub async fn list(
     if request.with_usage && size > COUNTED_MAX {
         return Err(ApiError::invalid("page_size", format!("must be from 1 to {COUNTED_MAX} with `with_usage`")));
     }
-    begin(management, deadline).await?;
+    read_directory(management, deadline).await?;
     management.accounts.catch_up_all(deadline).await?;
     let mut page = candidates(management, &request, size + 1, deadline).await;
     let has_more = page.len() > size;
@@ -44,7 +44,7 @@ pub async fn list(
 
     let defaults = record(management, DEFAULTS);
     let mut response = v1::ListOwnersResponse { defaults: Some(super::defaults(management)), ..Default::default() };
-    if request.all_known && management.has_accounts() {
+    if request.all_known {
         let patience = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
         let balances = Box::pin(management.balances(&page, patience)).await.unwrap_or_default();
         response.balances_micros = page.iter().map(|record| record.name.clone()).zip(balances).collect();
@@ -85,7 +85,7 @@ async fn candidates(
     if request.all_known || !request.search.is_empty() {
         let search = fold(request.search.trim());
         let mut names: BTreeSet<String> = management.owner_names(request.all_known).await;
-        if request.all_known && management.has_accounts() {
+        if request.all_known {
             // If a shard does not answer, the reply lacks the balances too.
             let patience = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
             let adjusted = Box::pin(management.accounts.adjusted_owners(patience)).await.unwrap_or_default();

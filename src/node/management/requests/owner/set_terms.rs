@@ -1,7 +1,7 @@
 //! `SetTerms`: merges new terms into the present ones, has them reviewed, and writes them.
 
 use andante_api::v1::{self, OwnerTerms};
-use andante_base::{feature, owners::DEFAULTS, records::OwnerRecord};
+use andante_base::{owners::DEFAULTS, records::OwnerRecord};
 use andante_campaign::proto::Caller;
 use andante_macros::boxed;
 use andante_rules::{account::Edit, terms};
@@ -9,7 +9,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{begin, name, review, shown};
+use super::{name, read_directory, review, shown};
 use crate::{
     Management, WriteError,
     accounts::Target,
@@ -29,14 +29,8 @@ pub async fn set_terms(
 ) -> Result<v1::SetTermsResponse, ApiError> {
     let name = if request.owner == DEFAULTS { String::new() } else { name(&request.owner)? };
     let by = &caller.author.unwrap_or_default().name;
-    begin(management, deadline).await?;
+    read_directory(management, deadline).await?;
     management.check_spelling(&name, deadline).await?;
-    if request.terms.is_some_and(|terms| terms.credit_limit_micros.is_some()) {
-        management.require_level(feature::ACCOUNTS, "credit limits among the terms")?;
-    }
-    if request.terms.is_some_and(|terms| terms.max_opt_in_tracks() > feature::FORMER_OPT_IN_TRACKS_MAX) {
-        management.require_level(feature::LARGE_OPT_INS, "terms that allow more than 100,000 opted-in tracks")?;
-    }
     let target = Target { author: by, ..Target::of(&name) };
     let restricts_labels = management.cluster_settings().restrict_labels;
     let is_label = restricts_labels && management.access.bound_owners().contains(&name);
@@ -47,6 +41,9 @@ pub async fn set_terms(
         }));
         if is_label {
             edit.begin_as_label(management.default_limit_micros());
+        }
+        if request.clear_offset {
+            edit.clear_offset();
         }
     };
     for _ in 0..TERMS_TRIES {
@@ -100,17 +97,15 @@ async fn set_default_terms(
     set: &(dyn Fn(&mut Edit) -> Result<bool, ApiError> + Sync),
     deadline: Instant,
 ) -> Result<bool, ApiError> {
-    let has_journal = management.has_accounts();
     let follow = |edit: &mut Edit| {
         edit.set_terms(record(management, DEFAULTS).own_terms());
         Ok::<_, ApiError>(())
     };
-    if has_journal {
-        // An earlier change that lacks its entry must not be ascribed to this caller.
-        management.change_account(Target::of(DEFAULTS), deadline, &follow).await?;
-    }
-    let is_set = management.change_in_directory(DEFAULTS, deadline, set).await?;
-    if has_journal && is_set {
+
+    // An earlier change that lacks its entry must not be ascribed to this caller.
+    management.change_account(Target::of(DEFAULTS), deadline, &follow).await?;
+    let is_set = management.change_defaults(deadline, set).await?;
+    if is_set {
         management.change_account(target, deadline, &follow).await.map_err(|_| WriteError::Unknown)?;
     }
     Ok(is_set)

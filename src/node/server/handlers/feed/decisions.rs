@@ -26,7 +26,7 @@ pub(super) async fn start(
     if !(sample_share > 0.0 && sample_share <= 1.0) {
         return Err(ApiError::invalid("sample_share", format!("must be above 0 and at most 1, but is {sample_share}")));
     }
-    check_name(api.management(), "reader", &reader)?;
+    check_name("reader", &reader)?;
     let take =
         TakeDecisions { reader, sample_share, listener_key: api.management().listener_key(deadline).await?.to_vec() };
     let owned = Arc::clone(api);

@@ -1,7 +1,7 @@
 //! `LookUpListeners`: finds the hashes under which listeners appear in the feed and the decision log.
 
 use andante_api::{LOOK_UP_LISTENERS_MAX, v1};
-use andante_base::{feature, listener_keys};
+use andante_base::listener_keys;
 use andante_campaign::token::{listener_hash, pseudonym};
 use andante_management::requests::error::ApiError;
 use tokio::time::Instant;
@@ -21,7 +21,6 @@ pub(super) async fn look_up(
         let rule = format!("must have 1 to {LISTENER_BYTES_MAX} bytes, but has {}", listener_ids[position].len());
         return Err(ApiError::invalid(format!("listener_ids[{position}]"), rule));
     }
-    api.require_level(feature::PRIVACY, "look-ups of listeners")?;
     // This node's copy of the directory may lack a key that was just created.
     let current = api.management().listener_key(deadline).await?;
     let mut keys = listener_keys::all(&api.node.host().directory().borrow());

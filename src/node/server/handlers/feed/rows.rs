@@ -35,7 +35,7 @@ pub(super) async fn start(
     deadline: Instant,
 ) -> Result<impl Stream<Item = Result<Encoded, Status>> + Send + use<>, ApiError> {
     let v1::ReadFeedRequest { reader, cursors, follow, shards } = request;
-    check_name(api.management(), "reader", &reader)?;
+    check_name("reader", &reader)?;
     let cursors = by_shard(api.management(), "cursors", &cursors)?;
     shards.iter().try_for_each(|shard| check_shard(api.management(), "shards", *shard))?;
     let shards: BTreeSet<u32> =
