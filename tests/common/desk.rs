@@ -55,7 +55,7 @@ impl Desk {
 
     /// Reports a stream, and returns the exit code with all output.
     pub(crate) fn stream(&self, token: &str) -> (Option<i32>, String) {
-        self.attempt(&format!("outcome --kind stream --stream-ms 60000 -- {token}"))
+        self.attempt(&format!("outcome --kind stream --length 60s -- {token}"))
     }
 
     /// Bills one stream, and returns its token.

@@ -24,8 +24,6 @@ pub(crate) struct Mode {
     pub(crate) phase_billings: u64,
     /// The interval of each shard's probes.
     pub(crate) probe_every: Duration,
-    /// Whether the load asks for slots, because the program is a release without `BuildSlate`.
-    pub(crate) uses_slots: bool,
 }
 
 impl Mode {
@@ -40,7 +38,6 @@ impl Mode {
             pause: Duration::from_millis(100),
             phase_billings: 20,
             probe_every: Duration::from_millis(250),
-            uses_slots: false,
         }
     }
 
@@ -55,7 +52,6 @@ impl Mode {
             phase_billings: 3_000,
             // At shorter intervals the probes fill two cores and cause the gaps that they measure.
             probe_every: Duration::from_millis(20),
-            uses_slots: false,
         }
     }
 

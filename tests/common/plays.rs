@@ -97,7 +97,7 @@ impl Plays {
     pub(crate) fn command(&self, words: &str) -> Command {
         let is_offline = ["feed compact", "feed gaps"].iter().any(|command| words.starts_with(command));
         let words: Vec<&str> =
-            words.split(' ').chain(["--timeout-ms", "60000"].into_iter().filter(|_| !is_offline)).collect();
+            words.split(' ').chain(["--timeout", "60s"].into_iter().filter(|_| !is_offline)).collect();
         let mut command = andante(&self.cluster, &words);
         command.current_dir(self.cluster.dir()).env("ANDANTE_ADDR", self.cluster.addresses().join(","));
         // A command shares the shifted clock of its node.

@@ -9,7 +9,7 @@ static LISTENERS: AtomicU64 = AtomicU64::new(0);
 /// The command for a listener's slate, which this track just misses. Promoting it stays within the default limits.
 pub(crate) fn command_for(listener: &str, track: &str) -> String {
     let candidates = format!("u1:1,u2:1,u3:1,u4:1,u5:1,{track}:0.999");
-    format!("score --listener {listener} --market SE --candidate {candidates} --slate-length 5 --build-slate")
+    format!("score --listener {listener} --market SE --candidate {candidates} --slate-length 5")
 }
 
 /// The same for a new listener, who has reached no frequency cap.

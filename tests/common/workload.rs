@@ -104,8 +104,7 @@ impl Workload {
         let runtime = Runtime::new().expect("a runtime");
         let addresses = cluster.addresses();
         let client = mode.client(&runtime, addresses.clone());
-        let shape =
-            Shape { shards: mode.shards, workers: mode.workers, pause: mode.pause, uses_slots: mode.uses_slots };
+        let shape = Shape { shards: mode.shards, workers: mode.workers, pause: mode.pause };
         let load = runtime.block_on(workload::Workload::start(client, shape)).expect("the campaigns are created");
         Self { load, mode: mode.clone(), addresses, period_begun: Instant::now(), runtime }
     }

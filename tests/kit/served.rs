@@ -190,17 +190,14 @@ pub fn spec(name: &str) -> v1::CampaignSpec {
     }
 }
 
-/// A request for the tests of `Score` itself.
-pub fn score_request(track: &str, slots: u32) -> v1::ScoreRequest {
-    v1::ScoreRequest {
-        request_id: "r".into(),
-        listener_id: "listener".into(),
-        surface: "radio".into(),
-        market: "SE".into(),
-        candidates: vec![v1::Candidate { track_id: track.into(), relevance: 0.5 }],
-        slots,
-        ..Default::default()
-    }
+/// A returning listener's request for offers, in which this track just misses the slate.
+pub fn score_request(track: &str) -> v1::ScoreRequest {
+    slates::request_of("listener", track).into_score_request()
+}
+
+/// The same listener's request for offers, to which a test adds its own candidates and slate length.
+pub fn without_candidates() -> v1::ScoreRequest {
+    v1::BuildSlateRequest { listener_id: "listener".into(), ..slates::request(&[]) }.into_score_request()
 }
 
 /// The code and the reason of a refusal.

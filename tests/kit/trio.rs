@@ -133,6 +133,11 @@ impl Trio {
         (0..self.members.len()).filter(|i| self.members[*i].node.is_some()).collect()
     }
 
+    /// Lets every node that starts from now on run the program of the newest feature level.
+    pub fn install_newest_program(&mut self) {
+        self.level = FEATURE_LEVEL;
+    }
+
     /// Starts one more node, which joins.
     pub async fn add(&mut self) -> Position {
         self.join(Member::new(false)).await
@@ -283,17 +288,9 @@ pub fn slate_request(campaign: &str) -> v1::BuildSlateRequest {
     v1::BuildSlateRequest { market: "DE".into(), ..slates::request(&[&format!("track-{campaign}")]) }
 }
 
-/// A request for the track of a campaign, for the tests of `Score` itself.
-pub fn request(campaign: &str, slots: u32) -> v1::ScoreRequest {
-    v1::ScoreRequest {
-        request_id: "r".into(),
-        listener_id: "somebody".into(),
-        surface: "radio".into(),
-        market: "DE".into(),
-        candidates: vec![v1::Candidate { track_id: format!("track-{campaign}"), relevance: 1.0 }],
-        slots,
-        ..Default::default()
-    }
+/// A returning listener's request for offers, in which the track of a campaign just misses the slate.
+pub fn request(campaign: &str) -> v1::ScoreRequest {
+    v1::ScoreRequest { listener_id: "somebody".into(), ..slate_request(campaign).into_score_request() }
 }
 
 /// The report of a stream that counts.
