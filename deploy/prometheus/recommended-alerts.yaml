@@ -31,7 +31,7 @@ groups:
       - alert: AndantePromotionStops
         expr: >-
           max by (job, kind) (
-            andante_status_findings{kind=~"cluster_paused|funnel_stopped|calls_fail|reports_stopped|supervisor_restarts"}
+            andante_status_findings{kind=~"cluster_paused|upgrade_waits|funnel_stopped|calls_fail|reports_stopped|supervisor_restarts"}
           ) > 0
         for: 5m
         labels: { severity: critical }

@@ -118,8 +118,8 @@ mod tests {
     #[test]
     fn the_probability_is_the_frequency_in_slates_offers_and_slots() {
         let mut rng = StdRng::seed_from_u64(1);
-        let mut uncertain = [0; 3];
-        for case in 0..240 {
+        let mut uncertain = 0;
+        for case in 0..120 {
             // Few distinct numbers and a cap make ties common.
             let mut relevances = vec![1.0, 0.99, 0.98];
             relevances.extend((0..4).map(|_| [0.8, 0.81, 0.82][rng.random_range(0..3)]));
@@ -138,13 +138,8 @@ mod tests {
             bids.sort_by_key(|bid| bid.candidate);
             let organic = Organic::new(SlateRule { length: 3, ..SlateRule::default() }, &relevances);
             let contest = |bids: &[Bid]| organic.contest(&relevances, bids, room, |_| false);
-            let (choice, hurdles) = match case % 3 {
-                0 => (Choice::ByValue(&relevances), contest(&bids).hurdles(room)),
-                1 => (Choice::ByScore(Selection::WEAK_SHARE), vec![0.0; room]),
-                _ => (Choice::ByScore(0.0), vec![0.0; room]),
-            };
-            let expected =
-                Field::new(choice, hurdles, bids.clone()).probability(own.candidate, 0, own.price_micros, score_at);
+            let field = Field::new(&relevances, contest(&bids).hurdles(room), bids.clone());
+            let expected = field.probability(own.candidate, 0, own.price_micros, score_at);
 
             let wins = (0..DRAWS).filter(|draw| {
                 for bid in &mut bids {
@@ -152,18 +147,13 @@ mod tests {
                     bid.score =
                         if bid.campaign == 0 { score_at(f64::from(*draw) / f64::from(DRAWS)) } else { bid.score };
                 }
-                let winners = match case % 3 {
-                    0 => contest(&bids).winners,
-                    1 => Selection::for_ranker(7, bids.clone(), room).winners(),
-                    _ => Selection::new(7, bids.clone(), room).winners(),
-                };
-                winners.iter().any(|winner| winner.campaign == 0)
+                contest(&bids).winners.iter().any(|winner| winner.campaign == 0)
             });
             let observed = wins.count() as f64 / f64::from(DRAWS);
             let tolerance = 0.002 + 4.0 * (expected * (1.0 - expected) / f64::from(DRAWS)).sqrt();
             assert!((observed - expected).abs() < tolerance, "case {case}: {observed} against {expected}: {bids:?}");
-            uncertain[case % 3] += u32::from(expected > 0.0 && expected < 1.0);
+            uncertain += u32::from(expected > 0.0 && expected < 1.0);
         }
-        assert!(uncertain.iter().all(|cases| *cases >= 15), "{uncertain:?}");
+        assert!(uncertain >= 15, "{uncertain}");
     }
 }

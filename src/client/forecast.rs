@@ -14,7 +14,6 @@ const MESSAGE_TRACKS: usize = 10_000;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The longest answer. Each of 1,000 forecasts can list 250 tracks.
 const ANSWER_BYTES_MAX: usize = 96 << 20;
-/// What an older cluster lacks.
 
 impl Client {
     /// Forecasts new campaigns and edits of existing ones. They compete with each other and with the booked campaigns.

@@ -12,7 +12,6 @@ use super::{Client, attempts::Attempts, error::CallError, retry::Kind};
 const MESSAGE_TRACKS: usize = 1_000;
 /// The shortest deadline of these calls, each of which may read a million tracks.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// What an older cluster lacks.
 
 macro_rules! calls {
     ($($(#[$doc:meta])* $method:ident($kind:ident, $request:ident) -> $response:ident;)*) => {$(

@@ -2,9 +2,8 @@
 //!
 //! | | never sent, node unusable | node drains | rejected before work | answer lost | refused |
 //! |---|---|---|---|---|---|
-//! | Score with slots | retry | retry | retry after its delay | no (option) | no |
 //! | Claim | retry | retry | retry after its delay | no | no |
-//! | BuildSlate, Score with offers, previews, reads | retry | retry | retry after its delay | retry | no |
+//! | BuildSlate, Score and reads | retry | retry | retry after its delay | retry | no |
 //! | Report and Reverse: one effect per token and kind | retry | retry | retry after its delay | retry | no |
 //! | campaign writes: one effect per request id | retry | retry | retry after its delay | retry | no |
 //! | writes without a request id | retry | retry | retry after its delay | no | no |

@@ -6,11 +6,11 @@ use std::{
 };
 
 use andante_api::v1;
-use andante_client::{Client, ClientConfig};
+use andante_client::{CallError, Client, ClientConfig};
 use andante_testkit::cluster::{Cluster, PATIENCE, until};
 pub(crate) use andante_tools::verify::workload::{CAMPAIGNS, name, place, request, spec};
 use andante_tools::verify::{
-    MeteredClient, Timeouts,
+    Findings, MeteredClient, Timeouts,
     workload::{self, Play, Shape},
 };
 use hdrhistogram::Histogram;
@@ -138,15 +138,22 @@ impl Workload {
     /// period, the ledgers have every acknowledged billing exactly once, and no budget is exceeded.
     pub(crate) fn finish(mut self) {
         let spent = until("a small budget to run out", || self.load.spent_campaign());
-        self.runtime.block_on(self.load.stop());
+        let (findings, forgotten) = self.stop_and_audit().expect("the cluster answers the audit");
         self.end_period("in the last period");
+        assert!(findings.clean() && forgotten == 0, "{findings:#?}, and {forgotten} tokens were forgotten");
+        let client = self.mode.client(&self.runtime, self.addresses.clone());
+        let spent = self.runtime.block_on(client.get_campaign(&name(spent))).expect("the campaign can be read");
+        assert_eq!(spent.phase(), v1::CampaignPhase::Exhausted, "{spent:?}");
+    }
+
+    /// Stops the load, and compares the ledgers with its record. It also returns the number of tokens whose allowance
+    /// closed too long ago for a check.
+    pub(crate) fn stop_and_audit(&self) -> Result<(Findings, u64), CallError> {
         self.runtime.block_on(async {
+            self.load.stop().await;
             let timeouts = Timeouts { call: PATIENCE, outage: PATIENCE };
             let mut auditor = MeteredClient::new(ClientConfig::new(&self.addresses), timeouts).expect("a client");
-            let (findings, forgotten) = self.load.audit(&mut auditor).await.expect("the cluster answers the audit");
-            assert!(findings.clean() && forgotten == 0, "{findings:#?}, and {forgotten} tokens were forgotten");
-            let spent = auditor.campaign(&name(spent)).await.expect("the campaign can be read");
-            assert_eq!(spent.phase(), v1::CampaignPhase::Exhausted, "{spent:?}");
-        });
+            self.load.audit(&mut auditor).await
+        })
     }
 }

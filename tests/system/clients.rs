@@ -14,7 +14,7 @@ use crate::common::{Mode, succeed};
 
 const README: &str = include_str!("../../src/docs/integrate/clients.md");
 /// The metric that counts a node's answered scores.
-const SCORES: &str = r#"andante_rpc_requests_total{method="Score",code="OK"}"#;
+const SCORES: &str = r#"andante_rpc_requests_total{method="BuildSlate",code="OK"}"#;
 /// The number of scores over which the nodes' shares are counted.
 const COUNTED: f64 = 150.0;
 /// The position of the node that clients reach by a host name. They reach the others by IP addresses.

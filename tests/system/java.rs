@@ -107,15 +107,12 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     assert_eq!(succeed(&mut classes.program("BuiltSlates")).as_deref(), Ok("passed"));
     assert_eq!(succeed(&mut classes.program("Batches")).as_deref(), Ok("passed"));
     assert_eq!(succeed(classes.program("Offers").arg(points)).as_deref(), Ok("passed"));
-    let rankings = repository("src/client/tests/rankings.tsv");
-    assert_eq!(succeed(classes.program("Slates").arg(rankings)).as_deref(), Ok("passed"));
 
-    for class in ["Version05", "Version06", "Version07", "Version08"] {
-        let released = repository(&format!("tests/released_clients/{class}.java"));
-        classes.compile(&STRICT, &[released]).expect("a program for the released client compiles");
-        let desk = Desk::for_released_clients();
-        assert_eq!(succeed(classes.program(class).args(desk.0.addresses())).as_deref(), Ok("passed"), "{class}");
-    }
+    let released = repository("tests/released_clients/Version08.java");
+    classes.compile(&STRICT, &[released]).expect("a program for the released client compiles");
+    let desk = Desk::for_released_clients();
+    assert_eq!(succeed(classes.program("Version08").args(desk.0.addresses())).as_deref(), Ok("passed"));
+    drop(desk);
 
     let mut nodes = Nodes::start();
     let example = classes.folder.path().join("Example.java");

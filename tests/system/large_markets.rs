@@ -3,14 +3,14 @@
 use std::{fmt::Write as _, sync::Arc};
 
 use andante_api::v1::CampaignSpec;
-use andante_tools::{
-    backtest::KnownWeek,
-    market::{Allocation, CampaignResult, DAY_MS, Options, Recording, Report, Reports, START_MS, Situation, run},
+use andante_tools::market::{
+    Allocation, CampaignResult, DAY_MS, KnownWeek, Options, Recording, Report, Reports, START_MS, Situation, run,
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-/// A fraction of the default market: enough to tell, and done in seconds.
+/// A market with budgets of all sizes: large enough to tell, and done in seconds.
 fn market(options: Options) -> Report {
+    let options = Options { all_sizes: true, slate_length: 30, ..options };
     let report = run(&Options { campaigns: 100, requests: 20_000, optimum_slates: 0, ..options }).unwrap();
     assert_eq!(report.overspend_micros, 0);
     report
@@ -41,22 +41,6 @@ fn budgets_of_all_sizes_last_the_day_and_equals_get_equal_shares() {
     holds(&market(Options::default()));
 }
 
-fn market_with_slots(seed: u64) -> Report {
-    market(Options { slots: true, nodes: 3, seed, ..Options::default() })
-}
-
-#[test]
-fn callers_that_ask_for_slots_get_the_same_delivery() {
-    // One missed play is a large share of a small budget, so only several markets together show the delivery.
-    holds_on_average(&Vec::from_iter((1..=8).map(market_with_slots)));
-}
-
-#[test]
-#[ignore = "repeats the test above with more seeds"]
-fn callers_that_ask_for_slots_get_the_same_delivery_in_32_markets() {
-    holds_on_average(&Vec::from_iter((1..=32).map(market_with_slots)));
-}
-
 #[test]
 fn five_nodes_use_the_budgets_as_well_as_one() {
     let [one, five] = [1, 5].map(|nodes| market(Options { nodes, ..Options::default() }));
@@ -78,6 +62,17 @@ fn a_new_scale_of_relevance_changes_nothing() {
 
 const MINUTE_MS: u64 = 60_000;
 
+/// One line of a recording. The slate has `length` tracks without a campaign, and these tracks are up to 5 % less relevant.
+fn just_below_the_slate(at_ms: u64, tracks: &[String], length: u32, rng: &mut StdRng) -> String {
+    let mut track_ids: Vec<String> = (0..length).map(|rank| format!("organic-{rank}")).collect();
+    let mut relevances = vec![1.0; track_ids.len()];
+    for track in tracks {
+        track_ids.push(track.clone());
+        relevances.push(rng.random_range(0.95..1.0));
+    }
+    format!(r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {track_ids:?}, "relevances": {relevances:?}}}"#) + "\n"
+}
+
 #[test]
 #[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
 fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_budgets() {
@@ -86,13 +81,11 @@ fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_b
     const FLIGHT_MS: u64 = 60 * MINUTE_MS;
     // Each request has four tracks of each campaign, so a cell gets about one opportunity a second.
     let tracks = |numbers: std::ops::Range<u64>| numbers.map(|track| format!("t{track}")).collect::<Vec<_>>();
-    let all = format!("{:?}", tracks(0..16));
+    let all = tracks(0..16);
     let mut rng = StdRng::seed_from_u64(1);
     let mut text = String::new();
     for at_ms in (0..=REQUESTS).map(|request| request * FLIGHT_MS / REQUESTS) {
-        let relevances: [u8; 16] = rng.random();
-        writeln!(text, r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {all}, "relevances": {relevances:?}}}"#)
-            .unwrap();
+        text += &just_below_the_slate(at_ms, &all, 10, &mut rng);
     }
     let sheet = (0..).zip(PLAYS).map(|(line, plays)| {
         (line, campaign(&format!("c{line}"), tracks(4 * line..4 * line + 4), plays, [START_MS, START_MS + FLIGHT_MS]))
@@ -101,7 +94,7 @@ fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_b
     assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
     let options = Options { nodes: 50, reports: Reports::Complete, optimum_slates: 0, ..Options::default() };
     let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
-    let exchange = report.exchange.unwrap();
+    let exchange = report.exchange;
     let results = &report.allocation.campaigns;
     let billed: Vec<u64> = results.iter().map(|campaign| campaign.billed).collect();
     println!("{exchange:?}, {} placements, {billed:?} plays", report.placements);
@@ -117,9 +110,10 @@ fn forty_nodes_claim_by_themselves_although_their_allowances_stay_open() {
     // tokens in a flight's last hours.
     const REQUESTS: u64 = 40_000;
     const TRAFFIC_MS: u64 = 6 * 60 * MINUTE_MS;
+    let mut rng = StdRng::seed_from_u64(1);
     let mut text = String::new();
     for at_ms in (0..REQUESTS).map(|request| request * TRAFFIC_MS / REQUESTS).chain([2 * TRAFFIC_MS]) {
-        writeln!(text, r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": ["t"], "relevances": [1]}}"#).unwrap();
+        text += &just_below_the_slate(at_ms, &["t".into()], 10, &mut rng);
     }
     let mut recording = Recording::read(&text).unwrap();
     let large = campaign("c", vec!["t".into()], 10 * REQUESTS, [START_MS, START_MS + 2 * TRAFFIC_MS]);
@@ -127,7 +121,7 @@ fn forty_nodes_claim_by_themselves_although_their_allowances_stay_open() {
     // Reports that come just in time keep each allowance open for nearly its whole hold time.
     let options = Options { nodes: 40, report_after_ms: Some(44 * MINUTE_MS), optimum_slates: 0, ..Options::default() };
     let report = run(&Options { recording: Some(Arc::new(recording)), ..options }).unwrap();
-    let calls = report.exchange.unwrap().calls_for_tokens;
+    let calls = report.exchange.calls_for_tokens;
     println!("{calls} of {} placements needed the leader", report.placements);
     assert!(report.placements >= REQUESTS / 2 && 50 * calls <= report.placements, "{calls} of {}", report.placements);
 }
@@ -142,7 +136,7 @@ fn disliked_tracks_get_few_placements_and_the_other_budgets_are_delivered() {
 
 /// Slates of ten tracks, with a recommender that prefers popular tracks.
 fn slates(options: Options) -> Allocation {
-    let options = Options { slate_length: Some(10), reports: Reports::Complete, ..options };
+    let options = Options { reports: Reports::Complete, ..options };
     let report = run(&options).unwrap();
     assert_eq!(report.overspend_micros, 0);
     report.allocation
@@ -151,7 +145,7 @@ fn slates(options: Options) -> Allocation {
 #[test]
 fn opt_ins_get_the_listener_cost_that_paid_campaigns_leave() {
     let [paid, both] = [0.0, 0.25].map(|opt_ins| {
-        let options = Options { slate_length: Some(10), cost_limit: Some(0.01), opt_ins, ..few_requests() };
+        let options = Options { cost_limit: Some(0.01), opt_ins, ..few_requests() };
         run(&Options { campaigns: 10, requests: 8_000, nodes: 3, reports: Reports::Complete, ..options }).unwrap()
     });
     assert!(paid.opt_ins.is_none() && paid.allocation.listener_cost < 0.005, "{}", brief(&paid.allocation));
@@ -175,29 +169,26 @@ fn brief(allocation: &Allocation) -> String {
 }
 
 #[test]
-fn a_billed_play_is_a_gained_play_at_little_cost_only_if_callers_send_the_length() {
-    let options = Options { requests: 5_000, nodes: 3, ..Options::default() };
-    let [without, with] = [true, false].map(|withholds_length| slates(Options { withholds_length, ..options.clone() }));
-    let losing = |of: &Allocation| of.losing_campaigns as f64 / of.campaigns.len() as f64;
-    assert!(without.cost_ratio.unwrap() > 1.3, "{}", brief(&without));
-    assert!(without.net_gain_share < 0.9 && losing(&without) > 0.02, "{}", brief(&without));
-    assert!(with.net_gain_share >= 0.9 && losing(&with) <= 0.02, "{}", brief(&with));
-    assert!(with.popularity.iter().all(|class| class.delivered >= 0.97), "{}", brief(&with));
-    assert!((1.0..=1.3).contains(&with.cost_ratio.unwrap()), "{}", brief(&with));
+fn a_billed_play_is_a_gained_play_at_little_cost() {
+    let found = slates(Options { requests: 5_000, nodes: 3, ..Options::default() });
+    let losing = found.losing_campaigns as f64 / found.campaigns.len() as f64;
+    assert!(found.net_gain_share >= 0.9 && losing <= 0.02, "{}", brief(&found));
+    assert!(found.popularity.iter().all(|class| class.delivered >= 0.97), "{}", brief(&found));
+    assert!((1.0..=1.3).contains(&found.cost_ratio.unwrap()), "{}", brief(&found));
 }
 
 #[test]
 fn small_budgets_cost_listeners_little_more_than_the_optimum() {
     let options = Options { campaigns: 50, nodes: 3, plays: Some([10, 30]), requests: 100_000, ..Options::default() };
-    let found = run(&Options { slate_length: Some(10), ..options }).unwrap().allocation;
+    let found = run(&options).unwrap().allocation;
     assert!(found.cost_ratio.unwrap() <= 1.35, "{}", brief(&found));
     assert!(found.popularity.iter().all(|class| class.delivered >= 0.97), "{}", brief(&found));
 }
 
 #[test]
-fn slots_gain_their_billed_plays_and_rivals_lose_plays_without_protection() {
+fn campaigns_gain_their_billed_plays_and_rivals_lose_plays_without_protection() {
     let [protected, unprotected] =
-        [true, false].map(|protects_rivals| slates(Options { slots: true, protects_rivals, ..few_requests() }));
+        [true, false].map(|protects_rivals| slates(Options { protects_rivals, ..few_requests() }));
     // A campaign can lose a play before it has earned protection.
     assert!(protected.net_gain_share >= 0.995 && protected.losing_campaigns == 0, "{}", brief(&protected));
     assert!(unprotected.net_gain_share < 0.9, "{}", brief(&unprotected));
@@ -220,14 +211,11 @@ fn sum<'a>(campaigns: impl IntoIterator<Item = &'a CampaignResult>, of: fn(&Camp
 }
 
 #[test]
-fn the_scale_of_a_listeners_relevances_decides_their_placements_only_without_the_length() {
-    // Without the length, a node judges an outlier on its own scale. Ten times would be one among these listeners.
-    let [without, with] = [(true, 2.5), (false, 10.0)].map(|(withholds_length, listener_scale)| {
-        let scaled = slates(Options { listener_scale, withholds_length, ..few_requests() }).scaled;
-        scaled.placements / scaled.requests
-    });
+fn the_scale_of_a_listeners_relevances_does_not_decide_their_placements() {
+    let scaled = slates(Options { listener_scale: 10.0, ..few_requests() }).scaled;
+    let ratio = scaled.placements / scaled.requests;
     // These listeners get about 300 placements, so chance alone moves the ratio by about 0.06.
-    assert!(without >= 1.3 && (with - 1.0).abs() <= 0.12, "{without} {with}");
+    assert!((ratio - 1.0).abs() <= 0.12, "{ratio}");
 }
 
 #[test]
@@ -241,8 +229,7 @@ fn an_organic_depth_spares_the_tracks_that_a_visit_would_reach_anyway() {
 fn limited(situation: Option<Situation>, options: Options) -> Report {
     // Each model has a ceiling of its own, which needs some hundred slates to settle.
     let requests = if situation == Some(Situation::MixedModels) { 12_000 } else { 6_000 };
-    let options =
-        Options { slate_length: Some(10), cost_limit: Some(0.01), reports: Reports::Complete, situation, ..options };
+    let options = Options { cost_limit: Some(0.01), reports: Reports::Complete, situation, ..options };
     let report = run(&Options { requests, optimum_slates: 0, ..options }).unwrap();
     assert_eq!(report.overspend_micros, 0);
     report
@@ -262,7 +249,7 @@ fn a_thrifty_label_takes_no_plays_from_the_others() {
 #[test]
 fn a_thrifty_label_cannot_stop_a_market_without_a_limit() {
     let [usual, thrifty] = [None, Some(Situation::Thrifty)].map(|situation| {
-        let options = Options { slate_length: Some(10), reports: Reports::Complete, situation, ..Options::default() };
+        let options = Options { reports: Reports::Complete, situation, ..Options::default() };
         run(&Options { requests: 6_000, optimum_slates: 0, ..options }).unwrap().billed
     });
     assert!(usual > 1_000 && 100 * thrifty >= 95 * usual, "{thrifty} of {usual}");
@@ -271,7 +258,7 @@ fn a_thrifty_label_cannot_stop_a_market_without_a_limit() {
 #[test]
 fn campaigns_keep_their_gain_although_listeners_leave_in_the_middle_of_long_slates() {
     let [usual, leaving] = [None, Some(Situation::LeavingListeners)].map(|situation| {
-        let options = Options { slate_length: Some(30), reports: Reports::Complete, situation, ..Options::default() };
+        let options = Options { slate_length: 30, reports: Reports::Complete, situation, ..Options::default() };
         run(&Options { requests: 6_000, optimum_slates: 0, cost_limit: Some(0.01), ..options }).unwrap()
     });
     assert!(leaving.billed > 500 && 10 * leaving.billed < 9 * usual.billed, "{} of {}", leaving.billed, usual.billed);
@@ -287,13 +274,11 @@ fn artists_who_do_not_opt_in_keep_most_of_their_streams() {
 }
 
 #[test]
-fn the_limit_holds_for_each_model_for_requests_without_a_length_and_for_selective_rankers() {
+fn the_limit_holds_for_each_model_and_for_selective_rankers() {
     let scarce = |situation| limited(Some(situation), Options { campaigns: 60, demand: 20.0, ..Options::default() });
     let found = scarce(Situation::MixedModels).allocation;
     assert!(found.models.len() == 2 && found.models.iter().all(|cost| *cost <= 0.0115), "{}", brief(&found));
     assert!(found.models[0] >= 0.0085, "{}", brief(&found));
-    let found = scarce(Situation::SomeWithoutLength).allocation;
-    assert!((0.0085..=0.0115).contains(&found.listener_cost), "{}", brief(&found));
     let Report { allocation: found, measured_cost, .. } = scarce(Situation::SelectiveRankers);
     let error = measured_cost.unwrap() / found.listener_cost;
     assert!((0.85..=1.15).contains(&error), "{error}: {}", brief(&found));
@@ -339,7 +324,7 @@ fn a_replay_counts_no_gain_for_a_track_that_a_radio_would_have_played_later() {
             }
         }
         let recording = Some(Arc::new(Recording::read(&text).unwrap()));
-        run(&Options { recording, slate_length: Some(1), campaigns: 12, ..few_requests() }).unwrap()
+        run(&Options { recording, slate_length: 1, campaigns: 12, ..few_requests() }).unwrap()
     };
     let short = replay(1);
     let long = replay(12);
@@ -365,6 +350,7 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
     const WEEK_MS: u64 = 7 * DAY_MS;
     /// The requests of a week.
     const REQUESTS: u64 = 2_000;
+    const LENGTH: u32 = 100;
     for (plays, campaigns) in [(1_000, 20), (10_000, 2)] {
         // Each request has all tracks, which gives a campaign four times the candidates that it needs.
         let each = 6 * plays / REQUESTS;
@@ -373,12 +359,7 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
         let mut rng = StdRng::seed_from_u64(plays);
         let mut text = String::new();
         for at_ms in (0..=2 * REQUESTS).map(|request| START_MS + request * WEEK_MS / REQUESTS) {
-            let relevances: Vec<u8> = all.iter().map(|_| rng.random()).collect();
-            writeln!(
-                text,
-                r#"{{"at_ms": {at_ms}, "listener": 1, "track_ids": {all:?}, "relevances": {relevances:?}}}"#
-            )
-            .unwrap();
+            text += &just_below_the_slate(at_ms, &all, LENGTH, &mut rng);
         }
         // The shard has seen no late play before the first week.
         let sheet = (0..2 * campaigns).map(|line| {
@@ -388,8 +369,13 @@ fn few_late_plays_go_unfunded_and_the_budget_is_still_delivered() {
         });
         let mut recording = Recording::read(&text).unwrap();
         assert_eq!(recording.add_campaigns(sheet.collect(), START_MS), Ok(Vec::new()));
-        let options =
-            Options { recording: Some(Arc::new(recording)), late: 0.05, optimum_slates: 0, ..Options::default() };
+        let options = Options {
+            recording: Some(Arc::new(recording)),
+            late: 0.05,
+            slate_length: LENGTH,
+            optimum_slates: 0,
+            ..Options::default()
+        };
         let report = run(&options).unwrap();
         assert_eq!(report.overspend_micros, 0);
         for (week, results) in (1..).zip(report.allocation.campaigns.chunks(campaigns as usize)) {

@@ -17,7 +17,6 @@ mod ingest;
 mod java;
 mod joining;
 mod large_markets;
-mod market;
 mod own_ranker;
 mod plain_stub;
 mod python;

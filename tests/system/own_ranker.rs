@@ -105,7 +105,6 @@ fn each_usual_mistake_is_named() {
         "one_address",
         "no_last_report",
         "not_used_before_play",
-        "no_slate_length",
         "refused_requests",
         "plays_not_billed",
         "nothing_billed",

@@ -77,11 +77,9 @@ fn python_programs_work_on_real_nodes_and_while_one_dies_and_comes_back() {
 #[test]
 fn a_program_for_the_released_python_client_still_works() {
     let Some(python) = or_skip("a_program_for_the_released_python_client_still_works", install()) else { return };
-    for name in ["version_0_5.py", "version_0_6.py", "version_0_7.py", "version_0_8.py"] {
-        let desk = Desk::for_released_clients();
-        let program = repository("tests/released_clients").join(name);
-        assert_eq!(succeed(Command::new(&python).arg(program).args(desk.0.addresses())).as_deref(), Ok("passed"));
-    }
+    let desk = Desk::for_released_clients();
+    let program = repository("tests/released_clients/version_0_8.py");
+    assert_eq!(succeed(Command::new(&python).arg(program).args(desk.0.addresses())).as_deref(), Ok("passed"));
 }
 
 #[test]

@@ -14,7 +14,6 @@ fn market(days: u64, shocks: Shocks) -> Options {
         campaigns: 8,
         requests: 5_000,
         flight_ms: days * DAY_MS,
-        slate_length: Some(10),
         optimum_slates: 0,
         shocks: Some(shocks),
         ..Options::default()

@@ -1,8 +1,8 @@
 //! Upgrades. A cluster uses a new feature level only once every node supports it, clients notice nothing of the
 //! upgrade, and the cluster refuses older programs afterwards.
 //!
-//! The released programs come from `../shared/released`. Level 1 had no clusters, so this program stands in for it with
-//! `--feature-level 1`. The test of formats opens the data that the released programs left behind.
+//! A rolling upgrade starts from the latest release, and a cluster of an older one is stopped for its upgrade. The
+//! released programs come from `../shared/released`. The test of formats opens the data that they left behind.
 #![cfg(target_os = "linux")]
 
 mod consensus;
@@ -15,29 +15,21 @@ use std::{
 };
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
-use andante_base::feature::{FEATURE_LEVEL, OFFERS};
-use andante_campaign::{
-    proto::{Refusal, State},
-    token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES},
-    version::Version,
-};
+use andante_base::feature::FEATURE_LEVEL;
+use andante_campaign::token::TOKEN_V2_BYTES;
 use andante_client::{CallError, Client, Reported};
 use andante_cluster::env::Env;
-use andante_management::WriteError;
 use andante_server::node::{Node, NodeConfig};
 use andante_testkit::{
-    campaign::spec,
     cluster::{Cluster, PATIENCE, Setup, until},
-    served::why,
     skip::or_skip,
 };
-use andante_tools::verify::{MIN_STREAM_MS, workload::request_for_slots};
+use andante_tools::verify::MIN_STREAM_MS;
 use serde_json::Value;
-use tokio::{runtime::Runtime, time::Instant};
-use tonic::Code;
+use tokio::runtime::Runtime;
 
 use crate::{
-    common::{Mode, Workload, desk::Desk, repository, succeed, workload},
+    common::{ANDANTE, Mode, Workload, repository, succeed, workload},
     failover::restart_gracefully,
 };
 
@@ -50,7 +42,6 @@ const LEVEL_5: Release = (5, "9ed5d62");
 const LEVEL_6: Release = (6, "d5e4b9a");
 const LEVEL_7: Release = (7, "530ba2b");
 const LEVEL_8: Release = (8, "5432b03");
-const AS_LEVEL_1: [&str; 2] = ["--feature-level", "1"];
 /// The exit code of a command that was refused.
 const REFUSED: i32 = 4;
 
@@ -71,34 +62,16 @@ fn assert_names_both_levels(error: &str, older: u32) {
     assert!(names(FEATURE_LEVEL) && names(older), "{error}");
 }
 
-/// Whether a campaign survives a repeated deletion of its predecessor of the same name.
-async fn survives_a_repeated_deletion(node: &Node, name: &str) -> bool {
-    let campaigns = node.campaigns();
-    let deadline = Instant::now() + PATIENCE;
-    let delete = || campaigns.set_state("delete", name, State::Deleting, Version::ANY, deadline);
-    campaigns.create("first", spec(name), deadline).await.expect("creates");
-    assert!(delete().await.expect("deletes").is_none(), "nothing is open");
-    campaigns.create("second", spec(name), deadline).await.expect("creates anew");
-    assert!(delete().await.expect("is answered").is_none(), "gone, as far as the sender is concerned");
-    match campaigns.set_state("", name, State::Paused, Version::ANY, deadline).await {
-        Ok(campaign) => campaign.is_some(),
-        Err(WriteError::Refused { refusal: Refusal::NotFound, .. }) => false,
-        Err(other) => panic!("{other}"),
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn a_single_node_remembers_deletions_once_its_level_is_raised_and_refuses_older_programs() {
+async fn a_single_node_raises_its_level_and_refuses_older_programs() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let old = start_single(dir.path(), 1).await.expect("starts");
-    assert!(!survives_a_repeated_deletion(&old, "a").await, "programs of level 1 forget deletions");
     stop(old).await;
 
     let new = start_single(dir.path(), FEATURE_LEVEL).await.expect("opens what level 1 left");
     let mut directory = new.host().directory();
     let raised = directory.wait_for(|now| now.cluster.as_ref().is_some_and(|c| c.feature_level == FEATURE_LEVEL));
     drop(tokio::time::timeout(PATIENCE, raised).await.expect("is raised in time").expect("the host lives"));
-    assert!(survives_a_repeated_deletion(&new, "b").await, "level 2 remembers them");
     stop(new).await;
 
     for older in 1..FEATURE_LEVEL {
@@ -118,60 +91,6 @@ fn level(cluster: &Cluster, node: usize) -> u32 {
 /// Waits until every node knows that the cluster has the newest level.
 fn until_raised(cluster: &Cluster) {
     until("the level to be raised everywhere", || (0..3).all(|i| level(cluster, i) == FEATURE_LEVEL).then_some(()));
-}
-
-/// Whether a campaign of a cluster survives a repeated deletion of its predecessor of the same name.
-async fn survives_in_cluster(client: &Client, name: &str) -> bool {
-    let spec = v1::CampaignSpec { name: name.into(), track_ids: vec![name.into()], ..workload::spec(0) };
-    let create =
-        |request_id: &str| v1::CreateCampaignRequest { spec: Some(spec.clone()), request_id: request_id.into() };
-    let delete = || v1::DeleteCampaignRequest { name: name.into(), request_id: "delete".into(), ..Default::default() };
-    client.create_campaign(create("first")).await.expect("creates");
-    client.delete_campaign(delete()).await.expect("deletes");
-    client.create_campaign(create("second")).await.expect("creates anew");
-    client.delete_campaign(delete()).await.expect("is answered");
-    client.get_campaign(name).await.is_ok()
-}
-
-#[test]
-fn a_rolling_upgrade_fails_no_request_and_raises_the_level_with_its_last_node() {
-    let mode = Mode { uses_slots: true, ..Mode::counted() };
-    let runtime = Runtime::new().expect("a runtime");
-    let mut cluster = Cluster::start(mode.setup(3).with_args(&AS_LEVEL_1));
-    cluster.until_healthy();
-    let client = mode.client(&runtime, cluster.addresses());
-    assert!(!runtime.block_on(survives_in_cluster(&client, "forgotten")), "level 1 forgets deletions");
-    let mut load = Workload::start(&cluster, &mode);
-
-    let change = ["cluster", "settings", "--set", "skew_margin_ms=8000"];
-    for i in 0..3 {
-        for asked in 0..3 {
-            assert_eq!(level(&cluster, asked), 1, "node {i} is still old");
-            // An old program obeys only its own configuration, so the change would not apply everywhere.
-            assert_eq!(cluster.try_command(asked, &change).status.code(), Some(REFUSED), "node {i} is still old");
-        }
-        cluster.members[i].args = mode.setup(3).args;
-        restart_gracefully(&mut cluster, i, &mut load);
-    }
-    until_raised(&cluster);
-    cluster.command(1, &change);
-    let obeys = |i: usize| cluster.members[i].metric("andante_skew_margin_ms") == Some(8_000.0);
-    until("every node to obey the change", || (0..3).all(obeys).then_some(()));
-    load.run_one_phase();
-    load.finish();
-    assert!(runtime.block_on(survives_in_cluster(&client, "remembered")), "level 2 remembers deletions");
-
-    // The cluster refuses an old program, both on one of its nodes and on a new node.
-    assert!(cluster.terminate(2).success());
-    for i in [2, cluster.add()] {
-        cluster.members[i].args = AS_LEVEL_1.map(String::from).into();
-        cluster.run(i);
-        assert!(!cluster.until_ended(i).success());
-        assert_names_both_levels(cluster.members[i].tail().lines().last().expect("an error"), 1);
-    }
-    cluster.members[2].args.clear();
-    cluster.restart(2);
-    cluster.until_healthy();
 }
 
 /// Unpacks the released program of a commit into a folder.
@@ -198,8 +117,6 @@ struct Ranker {
     /// One client for each node.
     clients: Vec<Client>,
     runtime: Runtime,
-    /// Whether the cluster supported offers before the upgrade.
-    had_offers: bool,
 }
 
 impl Ranker {
@@ -216,30 +133,25 @@ impl Ranker {
         let client = |address| mode.client(&runtime, vec![address]);
         let clients: Vec<Client> = cluster.addresses().into_iter().map(client).collect();
         runtime.block_on(workload::import(&clients[0], [Self::spec()]));
-        Self { clients, runtime, had_offers: level(cluster, 0) >= OFFERS }
+        Self { clients, runtime }
     }
 
-    fn preview() -> v1::ScoreRequest {
-        v1::ScoreRequest { slots: 0, ..request_for_slots(workload::request([Self::CAMPAIGN])) }
+    fn request() -> v1::ScoreRequest {
+        workload::request([Self::CAMPAIGN]).into_score_request()
     }
 
-    /// Gets a token from a request with a slot, before the cluster's level has risen.
-    fn old_token(&self, node: usize) -> Vec<u8> {
-        let score =
-            || self.runtime.block_on(self.clients[node].score(request_for_slots(workload::request([Self::CAMPAIGN]))));
-        let token = until("a placement", || score().expect("scores").placements.pop()).token;
-        let bytes = if self.had_offers { TOKEN_V2_BYTES } else { TOKEN_V1_BYTES };
-        assert_eq!(token.len(), bytes, "every node can read the token");
-        token
+    /// Gets a token from a finished slate.
+    fn slate_token(&self, node: usize) -> Vec<u8> {
+        let request = || workload::request([Self::CAMPAIGN]);
+        let place = || self.runtime.block_on(workload::place(&self.clients[node], &request()));
+        until("a placement", || place().expect("builds a slate").pop()).token
     }
 
     fn offers(&self, node: usize) -> Result<Vec<v1::Offer>, CallError> {
-        let request = v1::ScoreRequest { offers: true, ..Self::preview() };
-        Ok(self.runtime.block_on(self.clients[node].score(request))?.offers)
+        Ok(self.runtime.block_on(self.clients[node].score(Self::request()))?.offers)
     }
 
     fn claim(&self, node: usize, quote: Vec<u8>) -> Result<v1::ClaimResult, CallError> {
-        // A node must ignore the history until every node can read the tokens of such a claim.
         let history = Some(v1::PromotionHistory::default());
         let request = v1::ClaimRequest { quotes: vec![quote], history, ..Default::default() };
         Ok(self.runtime.block_on(self.clients[node].claim(request))?.results.remove(0))
@@ -272,30 +184,17 @@ impl Ranker {
 
     /// Uses a new node while the next node is still old. It bills two tokens.
     fn use_mixed_cluster(&self, node: usize) {
-        if self.had_offers {
-            // Each program accepts the quotes and the tokens of the other.
-            let old = node + 1;
-            self.end_play(node, &self.claimed_token(node, old), PLAYED, OutcomeStatus::Billed);
-            self.end_play(old, &self.claimed_token(old, node), SKIPPED_LATE, OutcomeStatus::Billed);
-            self.end_play(node, &self.old_token(node), SKIPPED_EARLY, OutcomeStatus::Released);
-            return;
-        }
-        for error in [self.offers(node).expect_err("no offers"), self.claim(node, vec![0]).expect_err("no claims")] {
-            let CallError::Refused(status) = error else { panic!("{error}") };
-            assert!(status.message().contains(&format!("level {OFFERS}")), "{status}");
-            assert_eq!(why::<()>(Err(status)), (Code::FailedPrecondition, "UNSUPPORTED".into()));
-        }
-        for play in [PLAYED, SKIPPED_LATE] {
-            self.end_play(node, &self.old_token(node), play, OutcomeStatus::Billed);
-        }
-        // An old replica would not free the token's money, so no replica may.
-        self.end_play(node, &self.old_token(node), SKIPPED_EARLY, OutcomeStatus::Recorded);
+        // Each program accepts the quotes and the tokens of the other.
+        let old = node + 1;
+        self.end_play(node, &self.claimed_token(node, old), PLAYED, OutcomeStatus::Billed);
+        self.end_play(old, &self.claimed_token(old, node), SKIPPED_LATE, OutcomeStatus::Billed);
+        self.end_play(old, &self.slate_token(node), SKIPPED_EARLY, OutcomeStatus::Released);
     }
 
     /// Uses offers in the upgraded cluster, and bills a token from before the upgrade.
     fn use_upgraded_cluster(&self, old_token: &[u8]) {
         let new_token = || self.claimed_token(0, 1);
-        let with_history = v1::ScoreRequest { history: Some(Default::default()), ..Self::preview() };
+        let with_history = v1::ScoreRequest { history: Some(Default::default()), ..Self::request() };
         for client in &self.clients {
             let uses_history =
                 || self.runtime.block_on(client.score(with_history.clone())).expect("scores").used_history;
@@ -319,15 +218,7 @@ impl Ranker {
         let report = self.clients[1].get_report(v1::GetReportRequest { group_by, campaign, ..Default::default() });
         let rows = self.runtime.block_on(report).expect("reports").rows;
         let rows: Vec<_> = rows.iter().map(|row| (row.kind(), row.figures.expect("figures").billed)).collect();
-        if self.had_offers {
-            assert_eq!(rows, [(v1::ReportRowKind::Named, 6)]);
-        } else {
-            // The token from before the upgrade names no track.
-            assert_eq!(
-                rows,
-                [(v1::ReportRowKind::Named, 1), (v1::ReportRowKind::Opening, 4), (v1::ReportRowKind::Unknown, 1)]
-            );
-        }
+        assert_eq!(rows, [(v1::ReportRowKind::Named, 6)]);
     }
 }
 
@@ -340,7 +231,7 @@ fn assert_equal_replicas(cluster: &mut Cluster) {
     (0..3).for_each(|i| cluster.kill(i));
     let mut digests = BTreeMap::new();
     for member in &cluster.members {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
+        let mut command = Command::new(ANDANTE);
         let output = command.args(["debug", "digest", "--json", "--data-dir"]).arg(&member.data_dir).output();
         let output = output.expect("runs");
         assert!(output.status.success(), "the stored state differs from the log: {output:?}");
@@ -357,7 +248,7 @@ fn assert_equal_replicas(cluster: &mut Cluster) {
 
 /// Runs a command of this program against the first node. The cluster's own commands use the released program.
 fn new_command(cluster: &Cluster, args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
+    let mut command = Command::new(ANDANTE);
     command.args(args).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string()).output().expect("runs")
 }
 
@@ -372,22 +263,23 @@ fn exchange_backups(cluster: &Cluster) {
     cluster.command(0, &["backup", "verify", &by_new]);
 }
 
-/// Replaces a released program node by node, under a load of which no request may fail. If the upgrade is held, one
+/// Replaces the latest release node by node, under a load of which no request may fail. If the upgrade is held, one
 /// node goes back to the released program before the upgrade is finalized.
-fn upgrade_from((released_level, commit): Release, is_held: bool) {
+fn upgrade_node_by_node(is_held: bool) {
+    let (released_level, commit) = LEVEL_8;
     let dir = tempfile::tempdir().expect("a temporary folder");
     let test = format!("the upgrade from level {released_level}");
     let Some(released) = or_skip(&test, unpack(commit, dir.path())) else { return };
-    let mode = Mode { program: released.clone(), uses_slots: released_level < LEVEL_7.0, ..Mode::counted() };
+    let mode = Mode { program: released.clone(), ..Mode::counted() };
     let mut cluster = mode.start(3);
     cluster.until_status("the released level", |status| status.feature_level == released_level);
     let mut load = Workload::start(&cluster, &mode);
     let ranker = Ranker::new(&cluster, &mode);
-    let old_token = ranker.old_token(0);
+    let old_token = ranker.slate_token(0);
     let mut switch = |cluster: &mut Cluster, i: usize, to_new: bool| {
         assert_eq!(level(cluster, i), released_level, "the level has not risen");
         let member = &mut cluster.members[i];
-        member.binary = if to_new { env!("CARGO_BIN_EXE_andante").into() } else { released.clone() };
+        member.binary = if to_new { ANDANTE.into() } else { released.clone() };
         member.args = mode.setup(3).args;
         member.args.extend((to_new && is_held).then(|| "--hold-upgrade".to_owned()));
         restart_gracefully(cluster, i, &mut load);
@@ -403,12 +295,6 @@ fn upgrade_from((released_level, commit): Release, is_held: bool) {
             let version = |node: usize| cluster.json(node, &["server", "info"])["version"].take();
             assert_ne!(version(i), version(i + 1), "an operator can tell the programs apart");
             ranker.use_mixed_cluster(i);
-            until("the last hour to name the older nodes", || {
-                let activity = String::from_utf8(new_command(&cluster, &["cluster", "activity"]).stdout).ok()?;
-                // From level 5 on, a node keeps a record of its activity in the last hour.
-                let silent = if released_level < 5 { 2 - i } else { 0 };
-                (!activity.is_empty() && activity.matches("runs an older version").count() == silent).then_some(())
-            });
         }
     }
     if is_held {
@@ -429,91 +315,99 @@ fn upgrade_from((released_level, commit): Release, is_held: bool) {
     assert_equal_replicas(&mut cluster);
 
     // The data directory is marked now, so the released program refuses it.
-    cluster.members[0].binary = released;
+    cluster.members[0].binary.clone_from(&released);
     cluster.members[0].args.clear();
+    assert_refuses(&mut cluster, 0, released_level);
+    // The cluster refuses the released program on a new node too.
+    cluster.members[0].binary = ANDANTE.into();
+    for node in 0..3 {
+        cluster.run(node);
+    }
+    cluster.until_healthy();
+    let new = cluster.add();
+    cluster.members[new].binary = released;
+    assert_refuses(&mut cluster, new, released_level);
+}
+
+#[track_caller]
+fn assert_refuses(cluster: &mut Cluster, node: usize, older: u32) {
+    cluster.run(node);
+    assert!(!cluster.until_ended(node).success());
+    assert_names_both_levels(cluster.members[node].tail().lines().last().expect("an error"), older);
+}
+
+/// Kills all nodes of an older release, and starts this program on their data.
+fn restart_as_this_program(cluster: &mut Cluster) {
+    let released_level = level(cluster, 0);
+    for node in 0..3 {
+        cluster.kill(node);
+        cluster.members[node].binary = ANDANTE.into();
+    }
     cluster.run(0);
-    assert!(!cluster.until_ended(0).success());
-    assert_names_both_levels(cluster.members[0].tail().lines().last().expect("an error"), released_level);
+    cluster.run(1);
+    until("the cluster to say what it waits for", || {
+        let refused = new_command(cluster, &["campaign", "list", "--timeout", "1s"]);
+        assert!(!refused.status.success(), "{refused:?}");
+        String::from_utf8_lossy(&refused.stderr).contains(&format!("feature level {released_level}")).then_some(())
+    });
+    cluster.run(2);
+    until_raised(cluster);
+    cluster.until_healthy();
+}
+
+fn upgrade_with_a_stop((released_level, commit): Release) {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let test = format!("the upgrade from level {released_level}");
+    let Some(released) = or_skip(&test, unpack(commit, dir.path())) else { return };
+    let mut cluster = Mode { program: released, ..Mode::counted() }.start(3);
+    cluster.until_status("the released level", |status| status.feature_level == released_level);
+    let runtime = Runtime::new().expect("a runtime");
+    let client = Mode::counted().client(&runtime, cluster.addresses());
+    let create = v1::CreateCampaignRequest { spec: Some(Ranker::spec()), request_id: "before".into() };
+    runtime.block_on(client.create_campaign(create)).expect("creates");
+
+    restart_as_this_program(&mut cluster);
+    let request = || workload::request([Ranker::CAMPAIGN]);
+    let placement = until("a placement", || runtime.block_on(workload::place(&client, &request())).ok()?.pop());
+    let reported = runtime.block_on(client.report(vec![workload::stream(placement.token)])).expect("reports");
+    assert!(reported[0].acknowledged(), "{reported:?}");
+    let load = Workload::start(&cluster, &Mode::counted());
+    load.run_one_phase();
+    load.finish();
+    assert_equal_replicas(&mut cluster);
 }
 
 #[test]
-fn the_program_of_level_2_is_replaced_without_a_failed_request() {
-    upgrade_from(LEVEL_2, false);
+fn a_cluster_of_level_2_upgrades_by_stopping_all_nodes() {
+    upgrade_with_a_stop(LEVEL_2);
 }
 
 #[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn the_program_of_level_4_is_replaced_without_a_failed_request() {
-    upgrade_from(LEVEL_4, false);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn a_held_upgrade_from_level_3_can_go_back_until_it_is_finalized() {
-    upgrade_from(LEVEL_3, true);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn a_held_upgrade_from_level_4_can_go_back_until_it_is_finalized() {
-    upgrade_from(LEVEL_4, true);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn the_program_of_level_5_is_replaced_without_a_failed_request() {
-    upgrade_from(LEVEL_5, false);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn a_held_upgrade_from_level_5_can_go_back_until_it_is_finalized() {
-    upgrade_from(LEVEL_5, true);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn the_program_of_level_6_is_replaced_without_a_failed_request() {
-    upgrade_from(LEVEL_6, false);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn a_held_upgrade_from_level_6_can_go_back_until_it_is_finalized() {
-    upgrade_from(LEVEL_6, true);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn the_program_of_level_7_is_replaced_without_a_failed_request() {
-    upgrade_from(LEVEL_7, false);
-}
-
-#[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
-fn a_held_upgrade_from_level_7_can_go_back_until_it_is_finalized() {
-    upgrade_from(LEVEL_7, true);
+#[ignore = "repeats the upgrade from level 2"]
+fn clusters_of_the_levels_3_to_7_upgrade_by_stopping_all_nodes() {
+    for release in [LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7] {
+        upgrade_with_a_stop(release);
+    }
 }
 
 #[test]
 fn the_program_of_level_8_is_replaced_without_a_failed_request() {
-    upgrade_from(LEVEL_8, false);
+    upgrade_node_by_node(false);
 }
 
 #[test]
 fn a_held_upgrade_from_level_8_can_go_back_until_it_is_finalized() {
-    upgrade_from(LEVEL_8, true);
+    upgrade_node_by_node(true);
 }
 
 #[test]
 fn a_node_that_joins_with_a_hold_takes_the_clusters_level_and_can_go_back() {
     let dir = tempfile::tempdir().expect("a temporary folder");
-    let (released_level, commit) = LEVEL_4;
+    let (released_level, commit) = LEVEL_8;
     let Some(released) = or_skip("a join during a held upgrade", unpack(commit, dir.path())) else { return };
     let mut cluster = Cluster::start(Setup::new(&released, 2, 1));
     let new = cluster.add();
-    (cluster.members[new].binary, cluster.members[new].args) =
-        (env!("CARGO_BIN_EXE_andante").into(), vec!["--hold-upgrade".into()]);
+    (cluster.members[new].binary, cluster.members[new].args) = (ANDANTE.into(), vec!["--hold-upgrade".into()]);
     cluster.restart(new);
     let status = cluster.until_status("the new node to get its replica", |status| status.survives == 1);
     assert!(status.nodes.iter().all(|node| node.feature_level == released_level), "{:?}", status.nodes);
@@ -522,67 +416,4 @@ fn a_node_that_joins_with_a_hold_takes_the_clusters_level_and_can_go_back() {
     (cluster.members[new].binary, cluster.members[new].args) = (released, Vec::new());
     cluster.restart(new);
     assert_eq!(cluster.until_healthy().feature_level, released_level);
-}
-
-#[test]
-fn this_program_edits_an_export_of_a_cluster_of_level_3_and_says_what_that_cluster_lacks() {
-    let dir = tempfile::tempdir().expect("a temporary folder");
-    let (_, commit) = LEVEL_3;
-    let Some(released) = or_skip("an export of a released cluster", unpack(commit, dir.path())) else { return };
-    let cluster = Cluster::start(Setup::new(released, 1, 1));
-    let run = |line: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_andante"));
-        command.args(line.split(' ')).current_dir(&dir).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string());
-        let output = command.output().expect("runs");
-        (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
-    };
-    let (_, said) = run("campaign create c --owner o --track t --end +1d --budget 7.00 --price 0.02 --late-window 7d");
-    assert!(said.contains("created without --late-window"), "{said}");
-    for (export, edit, apply, budget_micros) in [
-        ("campaign export", (",7.00,", ",8.00,"), "campaign import edited --update", 8_000_000),
-        ("campaign get c --json", (":8000000,", ":9000000,"), "campaign update --file edited", 9_000_000),
-    ] {
-        std::fs::write(dir.path().join("edited"), run(export).1.replace(edit.0, edit.1)).expect("writes");
-        let (code, said) = run(apply);
-        assert_eq!(code, Some(0), "{said}");
-        assert_eq!(cluster.json(0, &["campaign", "get", "c"])["campaign"]["spec"]["budget_micros"], budget_micros);
-    }
-    for line in ["lift c", "access rotate-keys --drop-old --yes", "campaign update c --late-window 7d"] {
-        assert_eq!(run(line).0, Some(REFUSED), "{line}");
-    }
-}
-
-#[test]
-fn a_backup_by_a_released_program_is_complete_or_fails() {
-    let test = "a_backup_by_a_released_program_is_complete_or_fails";
-    let desk = Desk::new();
-    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a temporary folder"));
-    let programs = [unpack(LEVEL_3.1, dirs[0].path()), unpack(LEVEL_4.1, dirs[1].path())];
-    let [Some(level_3), Some(level_4)] = programs.map(|program| or_skip(test, program)) else { return };
-    for line in [
-        "campaign create spring --owner northlight --track nl-01 --end +1h --budget 1.00 --price 0.01",
-        "cluster settings --set promoted_share=0.2 --set listener_cap=3",
-        "track block nl-02 --reason dispute",
-        "track block nl-03 --owner northlight --reason rights",
-        "owner set-terms --default",
-    ] {
-        desk.run(line);
-    }
-    let back_up = |program: &Path, target: &str| {
-        let mut command = Command::new(program);
-        succeed(command.args(["backup", "run", target, "--once", "--addr", &desk.0.addresses()[0]]))
-    };
-    let refused = back_up(&level_3, &desk.path("level-3")).expect_err("it would save too little");
-    assert!(refused.contains("only a part of its data"), "{refused}");
-
-    let target = desk.path("level-4");
-    back_up(&level_4, &target).unwrap_or_else(|why| panic!("{why}"));
-    let name = desk.json(&format!("backup list {target}"))[0]["name"].as_str().expect("a name").to_owned();
-    let restored = Desk::new();
-    restored.run(&format!("backup restore {target}/{name}"));
-    for line in ["track blocked --with-owners", "owner list"] {
-        assert_eq!(restored.json(line), desk.json(line), "{line}");
-    }
-    let settings = restored.json("cluster settings");
-    assert_eq!((settings["promoted_share"].as_f64(), settings["listener_cap"].as_u64()), (Some(0.2), Some(3)));
 }

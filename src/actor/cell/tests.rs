@@ -16,6 +16,23 @@ use andante_cluster::ShardId;
 
 const TICK_MS: u64 = 100;
 
+impl Cell {
+    pub(crate) fn take(&self, query: &ScoreQuery) -> Result<Taken, TakeRefused> {
+        self.try_take(query, &self.view.load().settings)
+    }
+
+    /// Bids as the only campaign for a candidate that is just below the slate.
+    pub(crate) fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<(), DecisionReason> {
+        let context = BidContext { cutoff: relevance * 1.001, ..BidContext::default() };
+        let bid = self.bid_for_slate(query, context, (track, relevance))?;
+        let standing = Standing { cutoff: context.cutoff, winner: bid.can_win().then_some(self.key) };
+        match self.conclude(query, &bid, standing) {
+            DecisionReason::Promoted => Ok(()),
+            reason => Err(reason),
+        }
+    }
+}
+
 fn cell(frequency_cap: u32) -> Cell {
     cell_of(Spec { frequency_cap, ..Spec::default() })
 }
@@ -27,9 +44,8 @@ fn cell_of(targeting: Spec) -> Cell {
     let weights = Weights {
         mu: 0.5,
         offer_mu: 0.5,
-        preview_mu: 0.5,
         value_scale: 1.0,
-        price_scale: 1.0,
+        price_scale: 0.2,
         boost_cap: 1.0,
         relevance_floor: 0.25,
         probe_chance: 0.05,
@@ -48,8 +64,8 @@ fn book_of(targeting: Spec) -> Book {
         owner: "label".into(),
         tracks: vec!["track".into()],
         end_ms: 1_000_000,
-        budget_micros: 1_000,
-        price_micros: 1,
+        budget_micros: 5_000,
+        price_micros: 5,
         billable: proto::Kind::Stream.into(),
         min_stream_ms: 30_000,
         hold_ms: 10_000,
@@ -79,11 +95,11 @@ fn query(monotonic_ms: u64) -> ScoreQuery<'static> {
         listener: 7,
         surface: 0,
         market: *b"DE",
-        intent: Intent::Slots,
+        is_dry_run: false,
         typical_relevance: 1.0,
         history: None,
         skip_margin: 0.3,
-        opt_ins: OptInAccess::NoSlate,
+        opt_ins: OptInAccess::NoLimit,
         seed: 0,
     }
 }
@@ -243,7 +259,7 @@ fn a_market_may_be_named_by_either_of_its_codes() {
         [("UK", b"GB", true), ("UK", b"UK", true), ("GB", b"UK", true), ("GB", b"GB", true), ("GB", b"SE", false)]
     {
         let cell = cell_of(Spec { markets: vec![named.into()], ..Spec::default() });
-        let query = ScoreQuery { market: *asked, intent: Intent::Preview, ..query(0) };
+        let query = ScoreQuery { market: *asked, ..query(0) };
         assert_eq!(cell.bid(&query, track_key("track"), 1.0).is_ok(), served, "{named} {asked:?}");
     }
 }
@@ -267,23 +283,18 @@ fn candidates_off_target_are_told_for_a_while() {
 }
 
 #[test]
-fn a_dry_run_bids_like_a_preview_and_is_not_counted() {
+fn a_dry_run_bids_and_is_not_counted() {
     let cell = served(0);
-    let preview = ScoreQuery { intent: Intent::Preview, ..query(0) };
-    let tried = cell.bid_without_slate(&preview, BidContext::OPEN, (track_key("track"), 1.0), true);
+    let dry_run = ScoreQuery { is_dry_run: true, ..query(0) };
+    assert_eq!(cell.bid(&dry_run, track_key("track"), 1.0), Ok(()));
+    assert_eq!(cell.bid(&dry_run, track_key("track"), 0.2), Err(DecisionReason::RelevanceFloor));
     assert_eq!(cell.traffic().drain(), StepInput::default());
-    assert!(tried.is_ok() && tried == cell.bid(&preview, track_key("track"), 1.0));
 }
 
 #[test]
-fn previews_are_counted_apart_from_opportunities() {
+fn only_a_candidate_of_the_campaign_that_reaches_the_floor_is_an_opportunity() {
     let cell = served(0);
     let track = track_key("track");
-    assert!(cell.bid(&ScoreQuery { intent: Intent::Preview, ..query(0) }, track, 1.0).is_ok());
-    assert_eq!(
-        StepInput { ratios: [0.0; _], ..cell.traffic().drain() },
-        StepInput { previews: 1, ..StepInput::default() }
-    );
     assert!(cell.bid(&query(0), track, 1.0).is_ok());
     assert_eq!(cell.bid(&query(0), track, 0.2), Err(DecisionReason::RelevanceFloor));
     assert_eq!(cell.bid(&query(0), track_key("another"), 1.0), Err(DecisionReason::Unspecified));
@@ -368,27 +379,26 @@ fn takes_and_much_traffic_do_not_wait_for_their_turn() {
 }
 
 fn claim(cell: &Cell, revision: u32, awaits_allowance: bool) -> Result<Taken, ClaimRefused> {
-    cell.claim(&ScoreQuery { intent: Intent::Offers, ..query(0) }, revision, || awaits_allowance)
+    cell.claim(&query(0), revision, || awaits_allowance)
 }
 
-fn bid(cell: &Cell, intent: Intent, monotonic_ms: u64) -> Result<(), DecisionReason> {
-    cell.bid(&ScoreQuery { intent, ..query(monotonic_ms) }, track_key("track"), 1.0).map(drop)
+fn bid(cell: &Cell, monotonic_ms: u64) -> Result<(), DecisionReason> {
+    cell.bid(&query(monotonic_ms), track_key("track"), 1.0).map(drop)
 }
 
 #[test]
 fn a_cell_without_tokens_offers_only_while_a_claim_could_get_one() {
     let cell = cell(0);
-    assert_eq!([Intent::Offers, Intent::Preview].map(|intent| bid(&cell, intent, 0)), [Ok(()); 2]);
-    assert_eq!(bid(&cell, Intent::Slots, 0), Err(DecisionReason::NoAllowance));
+    assert_eq!(bid(&cell, 0), Ok(()));
     cell.claim_timed_out(0);
-    assert_eq!([999, 1_000].map(|at_ms| bid(&cell, Intent::Offers, at_ms)), [Err(DecisionReason::NoAllowance), Ok(())]);
+    assert_eq!([999, 1_000].map(|at_ms| bid(&cell, at_ms)), [Err(DecisionReason::NoAllowance), Ok(())]);
     cell.tokens().set_state(HolderState::Failed);
-    assert_eq!(bid(&cell, Intent::Offers, 1_000), Err(DecisionReason::NoAllowance));
+    assert_eq!(bid(&cell, 1_000), Err(DecisionReason::NoAllowance));
     cell.tokens().begin(1);
     cell.funds().set_nothing_free(true);
-    assert_eq!(bid(&cell, Intent::Preview, 1_000), Err(DecisionReason::BudgetReserved));
+    assert_eq!(bid(&cell, 1_000), Err(DecisionReason::BudgetReserved));
     cell.funds().set_exhausted(true);
-    assert_eq!(bid(&cell, Intent::Preview, 1_000), Err(DecisionReason::BudgetExhausted));
+    assert_eq!(bid(&cell, 1_000), Err(DecisionReason::BudgetExhausted));
 }
 
 #[test]
@@ -402,17 +412,20 @@ fn a_claim_without_a_token_waits_only_if_an_allowance_can_come() {
 
 #[test]
 fn a_claim_needs_the_revision_and_the_price_of_its_offer() {
-    let cell = served(0);
+    let cell = cell(0);
+    cell.tokens().begin(1);
+    let cheaper = Granted { number: 1, n: 3, price_micros: 1, hold_ms: 10, issue_until_ms: 100 };
+    cell.tokens().install(Block::granted(Holder { cell_epoch: 1, ..Holder::default() }, cheaper));
     assert_eq!(claim(&cell, 0, true), Err(ClaimRefused::Final(ClaimStatus::CampaignChanged)));
     assert_eq!(claim(&cell, 2, true), Err(ClaimRefused::NotYet), "this node is behind");
     assert_eq!(cell.tokens().block().map(|block| block.left()), Some(3));
 
-    // The allowance has the price 5, and the campaign has the price 1.
+    // The allowance has the price 1, and the campaign has the price 5.
     assert_eq!(claim(&cell, 1, true), Err(ClaimRefused::NotYet));
     assert_eq!(cell.tokens().take_shrinks().iter().map(|shrink| shrink.issued).collect::<Vec<_>>(), [0]);
-    let granted = Granted { number: 2, n: 3, price_micros: 1, hold_ms: 10, issue_until_ms: 100 };
+    let granted = Granted { number: 2, n: 3, price_micros: 5, hold_ms: 10, issue_until_ms: 100 };
     cell.tokens().install(Block::granted(Holder { cell_epoch: 1, ..Holder::default() }, granted));
-    assert_eq!(claim(&cell, 1, true), Ok(Taken { number: 2, sequence: 0, hold_ms: 10, price_micros: 1 }));
+    assert_eq!(claim(&cell, 1, true), Ok(Taken { number: 2, sequence: 0, hold_ms: 10, price_micros: 5 }));
     let counts = cell.traffic().drain();
     assert_eq!((counts.claimed, counts.takes), (1, 1));
 }
@@ -434,7 +447,7 @@ fn a_recalled_allowance_is_returned_whether_it_arrives_before_or_after_the_recal
 fn a_cell_without_tokens_makes_no_offer_while_a_claim_waits() {
     let cell = Arc::new(cell(0));
     let waiting = WaitingClaim::new(cell.clone());
-    assert_eq!(bid(&cell, Intent::Offers, 0), Err(DecisionReason::NoAllowance));
+    assert_eq!(bid(&cell, 0), Err(DecisionReason::NoAllowance));
     drop(waiting);
-    assert_eq!(bid(&cell, Intent::Offers, 0), Ok(()));
+    assert_eq!(bid(&cell, 0), Ok(()));
 }

@@ -62,10 +62,10 @@ impl Stage {
     }
 
     async fn start_with(cluster_settings: SettingsInForce) -> Self {
-        Self::start_at(feature::FEATURE_LEVEL, Settings::default(), cluster_settings).await
+        Self::start_with_settings(Settings::default(), cluster_settings).await
     }
 
-    async fn start_at(feature_level: u32, settings: Settings, cluster_settings: SettingsInForce) -> Self {
+    async fn start_with_settings(settings: Settings, cluster_settings: SettingsInForce) -> Self {
         let dir = tempfile::tempdir().expect("a temporary folder");
         let clock: Arc<dyn Clock> = Arc::new(VirtualClock::default());
         let stores = Arc::new(MemoryStores::default());
@@ -79,7 +79,7 @@ impl Stage {
         let shard = Shard::new(SHARD, 100, Arc::new(NoCatalog));
         let machine = shard.clone();
         let factory = Arc::new(move |_| Box::new(BookMachine::new(machine.clone(), None)) as Box<dyn Machine>);
-        let config = HostConfig { shards: Some(1), feature_level, ..HostConfig::new(dir.path()) };
+        let config = HostConfig { shards: Some(1), ..HostConfig::new(dir.path()) };
         let host = Arc::new(Host::start(env, config, factory, Routes::default()).await.expect("starts"));
         let leads = |now: &Leadership| matches!(now, Leadership::Leader { .. });
         host.leadership(SHARD).wait_for(leads).await.expect("leads");
@@ -166,11 +166,11 @@ impl Stage {
             listener: 1,
             surface: 0,
             market: *b"DE",
-            intent: Intent::Slots,
+            is_dry_run: false,
             typical_relevance: 1.0,
             history: None,
             skip_margin: 0.3,
-            opt_ins: OptInAccess::NoSlate,
+            opt_ins: OptInAccess::NoLimit,
             seed: 0,
         })
     }
@@ -230,7 +230,7 @@ async fn a_new_leader_hands_out_for_active_campaigns_before_their_actors_start()
     let stage = Stage::start().await;
     let active = [stage.campaign("a1", true).await, stage.campaign("a2", true).await];
     let dormant = stage.campaign("d1", false).await;
-    assert_eq!(stage.take(active[0]), Err(TakeRefused::AtLeader), "a follower has nothing to hand out");
+    assert_eq!(stage.take(active[0]), Err(TakeRefused::NoAllowance), "a follower has nothing to hand out");
 
     stage.lead(1).await;
     stage.until("cells hand out", || active.iter().all(|key| stage.cell(*key).tokens().block().is_some())).await;
@@ -305,8 +305,7 @@ async fn a_grant_that_races_with_a_correction_of_shard_time_lives_no_longer_than
     const LIFE_MAX_MS: u64 = 5_000;
     const AHEAD_MS: u64 = 20_000;
     let settings = Settings { allowance_life_max_ms: LIFE_MAX_MS, ..Settings::default() };
-    let stage =
-        Stage::start_at(feature::FEATURE_LEVEL, settings, SettingsInForce::fixed(ClusterSettings::default())).await;
+    let stage = Stage::start_with_settings(settings, SettingsInForce::fixed(ClusterSettings::default())).await;
     let key = stage.campaign("a1", true).await;
     let now_ms = stage.clock.now_ms();
     stage.apply(command::Kind::SetShardTime(SetShardTime { now_ms: now_ms + AHEAD_MS })).await;
@@ -361,7 +360,7 @@ async fn a_deposed_leaders_cells_go_on_with_what_they_have() {
     stage.give_back().await;
     for key in [with_actor, without] {
         assert_eq!(stage.open_micros(key), others + 2 * PRICE_MICROS, "only what was handed out is reserved");
-        assert_eq!(stage.take(key), Err(TakeRefused::AtLeader));
+        assert_eq!(stage.take(key), Err(TakeRefused::NoAllowance));
     }
 }
 
@@ -493,11 +492,11 @@ async fn an_allowance_that_comes_when_its_actor_has_ended_is_given_back() {
             listener: 1,
             surface: 0,
             market: *b"DE",
-            intent: Intent::Slots,
+            is_dry_run: false,
             typical_relevance: 1.0,
             history: None,
             skip_margin: 0.3,
-            opt_ins: OptInAccess::NoSlate,
+            opt_ins: OptInAccess::NoLimit,
             seed: 0,
         };
         let _ = stage.cell(key).bid(&query, track_key("track"), 1.0);

@@ -91,16 +91,6 @@ fn traffic(opportunities: u64) -> StepInput {
     StepInput { opportunities, value_sum, price_sum_micros, ratios: [0.1; _], ..StepInput::default() }
 }
 
-/// A cell without an allowance that saw this many previews, with values from 0.5 to 1.5.
-fn previews(previews: u64) -> Observation {
-    let ratios = std::array::from_fn(|i| (0.5 + i as f32 / 15.0) / PRICE_MICROS as f32);
-    Observation {
-        traffic: StepInput { previews, ratios, ..StepInput::default() },
-        runs_out: true,
-        ..Observation::default()
-    }
-}
-
 /// A cell without an allowance that saw this many opportunities.
 fn empty_cell(opportunities: u64) -> Observation {
     Observation { traffic: traffic(opportunities), runs_out: true, ..Observation::default() }
@@ -439,30 +429,6 @@ fn a_waiting_claim_gets_an_allowance_without_any_other_traffic() {
 }
 
 #[test]
-fn previews_do_not_change_the_pacing_of_other_traffic() {
-    let [mut plain, mut previewed] = [(); 2].map(|()| Stage::new(1_000, START_MS));
-    for second in 0..10 {
-        let now_ms = START_MS + second * 1_000;
-        assert_eq!(plain.step(now_ms, &empty_cell(20)).weights, previewed.step(now_ms, &empty_cell(20)).weights);
-        assert_eq!(
-            plain.step(now_ms + 500, &empty_cell(0)).weights,
-            previewed.step(now_ms + 500, &previews(900)).weights
-        );
-    }
-}
-
-#[test]
-fn a_preview_that_wakes_an_idle_campaign_gets_no_standby_allowance() {
-    let mut stage = Stage::new(1_000, START_MS);
-    for minute in 0..3 {
-        stage.step(START_MS + minute * 60_000, &empty_cell(1));
-    }
-    let now_ms = START_MS + HOUR_MS;
-    stage.controller = Controller::new(at(now_ms), stage.campaign(), stage.controller.pacer.clone(), LEADER, HOUR_MS);
-    assert_eq!(stage.step(now_ms, &previews(1)).grants, []);
-}
-
-#[test]
 fn a_campaign_whose_offers_are_seldom_claimed_offers_for_more_candidates() {
     let mu = |claimed, throttled| {
         let mut stage = Stage::new(100_000, START_MS);
@@ -471,7 +437,7 @@ fn a_campaign_whose_offers_are_seldom_claimed_offers_for_more_candidates() {
             claimed,
             throttled,
             takes: claimed,
-            ratios: previews(0).traffic.ratios,
+            ratios: std::array::from_fn(|i| (0.5 + i as f32 / 15.0) / PRICE_MICROS as f32),
             ..traffic(100)
         };
         let seen = Observation { traffic, ..Observation::default() };

@@ -422,7 +422,7 @@ mod tests {
         #[test]
         fn a_campaign_that_is_behind_always_has_an_explanation(
             (opportunities, offered, claimed) in (0..200u64, 0..50u64, 0..50u64),
-            lost in prop::array::uniform14(prop_oneof![3 => Just(0), 1 => 0..100u64]),
+            lost in prop::array::uniform13(prop_oneof![3 => Just(0), 1 => 0..100u64]),
             (billed, pending, expected_share) in (1.0..4_700.0f64, 0.0..5_000.0f64, 0.0..1.0f64),
         ) {
             let lost: Vec<_> = Losses::new(lost).each().collect();

@@ -70,7 +70,6 @@ impl World {
                 surface: "radio",
                 slot: 1,
                 market: *b"SE",
-                has_offers: true,
                 tracks: &world.keys[..relevances.len()],
                 relevances,
                 typical_relevance: 1.0,
@@ -138,13 +137,12 @@ impl World {
                 surface: "radio",
                 slot: 1,
                 market: if seed.is_multiple_of(4) { *b"DE" } else { *b"SE" },
-                has_offers: rule.length > 0,
                 tracks: &keys,
                 relevances,
                 typical_relevance: 1.0,
                 organic: &Organic::new(rule, relevances),
                 skipped: &[],
-                room: if rule.length > 0 { rule.length } else { 1 },
+                room: rule.length,
             };
             uncounted[node] += 1;
             if let Some(weight) = request_weight(keys.len(), world.nodes[node].thinning(), seed) {
@@ -403,19 +401,6 @@ fn a_higher_price_takes_a_rivals_plays_and_a_lower_one_gets_the_rest() {
     }
 }
 
-#[test]
-fn without_a_slate_every_candidate_can_win_until_the_slots_are_full() {
-    let mut world = World::new(20, 0.0);
-    world.count(4_000, SlateRule::default());
-    let evidence = world.evidence();
-    let plays = |tracks: usize| {
-        expected(&predict(&evidence, &world.market(vec![world.campaign(0..tracks, 4_000)])).predictions[0])
-    };
-    let share = CANDIDATES as f64 * world.popularity[0] / world.popularity.iter().sum::<f64>();
-    assert_near(plays(1), 4_000.0 * (1.0 - (-share).exp()) * STREAM_SHARE, 0.12);
-    assert_near(plays(300), 4_000.0 * STREAM_SHARE, 0.12);
-}
-
 /// Nodes that share a traffic of equal requests.
 struct Nodes {
     now_ms: u64,
@@ -462,7 +447,6 @@ impl Nodes {
                     surface: "radio",
                     slot: 1,
                     market: *b"SE",
-                    has_offers: true,
                     tracks: &[1, 2],
                     relevances: &relevances,
                     typical_relevance: 1.0,
@@ -588,7 +572,6 @@ fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_
             surface: if number.is_multiple_of(50) { &rare_surface } else { "radio" },
             slot: 1,
             market: *b"SE",
-            has_offers: true,
             tracks: &Vec::from_iter((0..40).map(track)),
             relevances: &relevances,
             typical_relevance: 1.0,
@@ -652,7 +635,6 @@ fn a_busy_node_counts_a_bounded_number_of_candidates_in_each_second() {
             surface: "radio",
             slot: 1,
             market: *b"SE",
-            has_offers: true,
             tracks: &world.keys[..CANDIDATES],
             relevances: &relevances,
             typical_relevance: 1.0,

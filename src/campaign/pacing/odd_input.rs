@@ -57,7 +57,7 @@ fn placements_after(odd: Odd, planned_per_s: u64) -> u64 {
         input.opportunities += 1;
         input.value_sum += value;
         input.price_sum_micros += PRICE_MICROS as f64;
-        if pacer.weights().evaluate(relevances[0], value, PRICE_MICROS).score() > 0.0 {
+        if value > pacer.weights().value_needed(PRICE_MICROS) {
             (input.takes, input.billed) = (input.takes + 1, input.billed + 1);
             input.taken_micros += PRICE_MICROS;
             input.settled_micros += PRICE_MICROS;

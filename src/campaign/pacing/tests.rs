@@ -41,9 +41,8 @@ fn ratios(opportunities: u64) -> [f32; SAMPLES] {
 /// The share of such values that the campaign promotes now.
 fn passing(pacer: &Pacer) -> f64 {
     let weights = pacer.weights();
-    let promoted = (0..1_000)
-        .map(|i| 0.5 + f64::from(i) / 1_000.0)
-        .filter(|value| weights.evaluate(*value, *value, 1_000).score() > 0.0);
+    let promoted =
+        (0..1_000).map(|i| 0.5 + f64::from(i) / 1_000.0).filter(|value| *value > weights.value_needed(1_000));
     promoted.count() as f64 / 1_000.0
 }
 
@@ -92,7 +91,7 @@ fn as_many_opportunities_pass_as_the_plan_needs_and_the_best_ones() {
 fn who_wins_one_of_four_contests_bids_for_four_times_as_many() {
     let mut pacer = pacer();
     for second in 0..600 {
-        pacer.step(&StepInput { lost: lost(LostReason::NoSlot, 3), ..taking(second, 10, 1) });
+        pacer.step(&StepInput { lost: lost(LostReason::PromotedShare, 3), ..taking(second, 10, 1) });
     }
     assert!((passing(&pacer) - 0.4).abs() < 0.08, "{}", passing(&pacer));
 }
@@ -363,7 +362,6 @@ fn step() -> impl Strategy<Value = StepInput> {
     let money = (0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53, 0..1u64 << 53);
     let rest = (0..2_000u64, 0..2_000u64, 0..500u64, 0..500u64, 0..500u64);
     (counts, money, rest).prop_map(|(c, m, r)| StepInput {
-        previews: r.2,
         offered: r.0,
         claimed: r.3,
         throttled: r.3,

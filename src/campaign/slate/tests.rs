@@ -109,18 +109,30 @@ fn candidate() -> impl Strategy<Value = (u8, [bool; 2], [Option<f64>; 2])> {
 }
 
 #[test]
-fn only_a_wide_gap_below_few_tracks_or_below_huge_ones_counts_as_a_pin() {
-    for (relevances, pins) in [
+fn only_tracks_above_a_wide_gap_in_the_upper_half_are_outliers() {
+    for (relevances, outliers) in [
         (&[1e6, 1.0][..], 1),
         (&[1e6, 1e3, 1.0, 0.9], 2),
         (&[20.0, 1.0, 0.9], 0),
         (&[1.0, 0.9, 0.8, 0.001], 0),
-        (&[1e6, 1e6, 1e3, 1.0, 0.9], 3),
+        (&[1e6, 1e6, 1e3, 1.0, 0.9], 2),
         (&[1.0, 0.0], 0),
         (&[1e6], 0),
     ] {
-        assert_eq!(counted_from(relevances.len(), |at| relevances[at]), pins, "{relevances:?}");
+        assert_eq!(counted_from(relevances.len(), |at| relevances[at]), outliers, "{relevances:?}");
     }
+}
+
+#[test]
+fn an_outlier_hides_no_cost_in_a_sorted_slate_and_is_no_pin_in_an_own_slate() {
+    let relevances = [1e6, 1.0, 1.0, 0.5];
+    let cost = |is_own| {
+        let organic = Organic::new(SlateRule { length: 3, is_own, ..SlateRule::default() }, &relevances);
+        assert!(organic.pinned().is_empty());
+        let contest = organic.contest(&relevances, &[bid(3, 1.5)], 1, |_| false);
+        contest.cost(&relevances, &contest.winners)
+    };
+    assert_eq!((cost(false), cost(true)), (0.5 / 2.0, 0.5 / (1e6 + 2.0)));
 }
 
 #[test]
@@ -170,6 +182,26 @@ fn in_ten_thousand_own_slates_only_the_least_relevant_unpinned_tracks_give_way()
 }
 
 proptest! {
+    #[test]
+    fn a_common_factor_of_all_relevances_changes_no_slate_and_no_cost(
+        candidates in prop::collection::vec((-6.0..6.0f64, prop::option::of(0.001..50.0f64)), 1..30),
+        (length, room, is_own) in (1..12usize, 0..12usize, any::<bool>()),
+        exponent in -12.0..12.0f64,
+    ) {
+        let slate_and_cost = |factor: f64| {
+            let relevances: Vec<f64> = candidates.iter().map(|(logarithm, _)| factor * logarithm.exp()).collect();
+            let organic = Organic::new(SlateRule { length, is_own, ..SlateRule::default() }, &relevances);
+            let outside = (0..).zip(&candidates).filter(|(at, _)| !organic.contains(*at, relevances[*at as usize]));
+            let bids: Vec<Bid> = outside.filter_map(|(at, (_, score))| Some(bid(at, (*score)?))).collect();
+            let contest = organic.contest(&relevances, &bids, room, |_| false);
+            (organic.arrange(&contest, &relevances, &contest.winners), contest.cost(&relevances, &contest.winners))
+        };
+        let (slate, cost) = slate_and_cost(1.0);
+        let (scaled_slate, scaled_cost) = slate_and_cost(10f64.powf(exponent));
+        prop_assert_eq!(slate, scaled_slate);
+        prop_assert!((cost - scaled_cost).abs() < 1e-9, "{cost} {scaled_cost}");
+    }
+
     #[test]
     fn a_plain_sort_gives_the_same_slate_and_opt_ins_change_nothing_for_paid_campaigns(
         candidates in prop::collection::vec(candidate(), 1..30),

@@ -10,8 +10,8 @@ use tonic::Code;
 
 use crate::{AMPLE, client, event, offers::candidates, request, scripted::Scripted};
 
-async fn promote(client: &Client, request: &RankRequest) -> Result<(), CallError> {
-    client.promote(request, 2, &HoldOut::default()).await.map(drop)
+async fn build_slate(client: &Client, request: &RankRequest) -> Result<(), CallError> {
+    client.build_slate(request, 2, &HoldOut::default()).await.error.map_or(Ok(()), Err)
 }
 
 #[tokio::test(start_paused = true)]
@@ -28,8 +28,8 @@ async fn a_call_that_causes_its_own_failure_begins_no_outage() {
         (client.clone(), RankRequest { listener_id: "x".repeat(200_000), ..candidates() }),
     ];
     for (caller, request) in odd_calls {
-        assert!(promote(&caller, &request).await.unwrap_err().transient());
-        promote(&client, &candidates()).await.unwrap();
+        assert!(build_slate(&caller, &request).await.unwrap_err().transient());
+        build_slate(&client, &candidates()).await.unwrap();
     }
 }
 
@@ -43,15 +43,15 @@ async fn an_outage_begins_and_ends_behind_a_proxy_that_routes_by_a_header() {
         node.ignore_scores();
         let outage = async {
             // A timeout of zero passes only if the call is ready when it is first polled.
-            while timeout(Duration::ZERO, promote(&routed, &request)).await.is_err() {
-                promote(&routed, &request).await.unwrap_err();
+            while timeout(Duration::ZERO, build_slate(&routed, &request)).await.is_err() {
+                build_slate(&routed, &request).await.unwrap_err();
             }
         };
         timeout(AMPLE, outage).await.unwrap();
 
         node.answer_scores();
         let recovery = async {
-            while promote(&routed, &request).await.is_err() {
+            while build_slate(&routed, &request).await.is_err() {
                 wait_a_moment().await;
             }
         };
@@ -68,12 +68,12 @@ async fn a_node_keeps_its_calls_after_it_has_failed_those_with_an_odd_header() {
     // The second node is slow once, so the client prefers the first one unless it has ejected that.
     nodes[1].ignore_scores();
     while nodes[1].seen(|seen| seen.scores) == 0 {
-        let _unanswered = client.score(request(1)).await;
+        let _unanswered = client.score(request()).await;
     }
     nodes[1].answer_scores();
     for _ in 0..5 {
-        odd.score(request(1)).await.unwrap_err();
-        client.score(request(1)).await.unwrap();
+        odd.score(request()).await.unwrap_err();
+        client.score(request()).await.unwrap();
     }
     assert_eq!(nodes[1].seen(|seen| seen.scores), 1);
 }
@@ -83,7 +83,7 @@ async fn headers_that_would_break_the_shared_connection_are_not_sent() {
     let node = Scripted::start().await;
     let value = "x".repeat(9_000);
     let odd = client(&[&node]).with_header("a", &value).unwrap().with_header("b", &value).unwrap();
-    let error = odd.score(request(0)).await.unwrap_err();
+    let error = odd.score(request()).await.unwrap_err();
     assert!(matches!(&error, CallError::Refused(status) if status.code() == Code::InvalidArgument), "{error}");
     assert_eq!(node.seen(|seen| seen.scores), 0);
 }

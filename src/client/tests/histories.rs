@@ -1,8 +1,7 @@
 //! What a history keeps, and which requests carry it.
 
-use andante_api::v1::{Placement, PromotionHistory, ScoreResponse};
-use andante_client::{ClaimOptions, History, HoldOut, ListenerHistory, RankRequest, Ranking, Slate};
-use tonic::Status;
+use andante_api::v1::{Placement, PromotionHistory};
+use andante_client::{ClaimOptions, History, HoldOut, RankRequest, Ranking, Slate};
 
 use crate::{
     client,
@@ -22,7 +21,8 @@ fn slate(promoted: &str, held_out: &str) -> Slate {
         token: token.into(),
         ..Default::default()
     };
-    let mut slate = Slate::new(&Ranking::new([("t", 1.0)], Vec::new()), 1);
+    let ranking = Ranking::new([("t", 1.0)], Vec::new());
+    let mut slate = Slate::chosen(&ranking, ranking.tracks().to_vec());
     slate.tracks[0].placement = Some(placement(promoted, "a"));
     slate.held_out.push(placement(held_out, "b"));
     slate
@@ -81,7 +81,8 @@ fn bad_entries_are_refused_when_they_are_added_or_loaded() {
     assert!(history.record_skip("t", NOW_MS * 1_000).is_err());
     assert_eq!(history, History::default());
     for (text, cause) in [
-        (r#"{"promoted_ms":[],"skipped_ms":{}}"#.to_owned(), "missing field `campaigns`"),
+        ("{}".to_owned(), "missing field `skipped_ms`"),
+        (r#"{"promoted_ms":[5],"skipped_ms":{}}"#.to_owned(), "5 is not a time"),
         (STORED[..40].to_owned(), "EOF"),
         (STORED.replace("[1800000000000,", "[1800000000,"), "1800000000 is not a time"),
         (STORED.replace("[1800000000000,", "["), "the same length"),
@@ -92,14 +93,23 @@ fn bad_entries_are_refused_when_they_are_added_or_loaded() {
     }
 }
 
+#[test]
+fn a_history_reads_what_a_listener_history_has_stored() {
+    let stored = r#"{"promoted_ms":[1800000000000,1800000000001],"skipped_ms":{"d":1800000000000}}"#;
+    let mut history = History::from_json(stored).unwrap();
+    assert_eq!((history.promoted_recently(), history.skipped_track_ids().concat()), (2, "d".into()));
+    assert_eq!(History::from_json(&history.to_json()).as_ref(), Ok(&history));
+    history.record(&slate("x", "y"), NOW_MS + 7 * DAY_MS + 1).unwrap();
+    assert_eq!(history.promoted_recently(), 3);
+}
+
 #[tokio::test(start_paused = true)]
-async fn an_empty_history_is_sent_and_a_listener_history_is_not() {
+async fn an_empty_history_differs_from_none() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
     let nobody = HoldOut::default();
-    let released = ListenerHistory { promoted_ms: vec![NOW_MS], ..Default::default() };
     client.with_history(&History::default()).build_slate(&candidates(), 2, &nobody).await;
-    client.build_slate(&candidates().with_history(&released), 2, &nobody).await;
+    client.build_slate(&candidates(), 2, &nobody).await;
     let sent: Vec<_> = node.seen(|seen| seen.slates.iter().map(|slate| slate.history.clone()).collect());
     assert_eq!(sent, [Some(PromotionHistory { keeps_measured: true, ..Default::default() }), None]);
 }
@@ -114,22 +124,15 @@ async fn every_request_and_every_claim_carries_the_history() {
     let request = RankRequest { skipped_track_ids: vec!["a".into()], ..candidates() };
     let nobody = HoldOut::default();
     let last_score = || node.seen(|seen| (seen.last_score.history.clone(), seen.last_score.promoted_recently));
-    for _ in 0..4 {
-        node.score(Ok(ScoreResponse { offers: vec![offer("c")], ..Default::default() }));
-    }
-    node.slate(Err(Status::unimplemented("an older node")));
 
     calls.build_slate(&request, 2, &nobody).await;
-    assert_eq!(last_score(), expected);
     calls.build_own_slate(&request, 2, &[], &nobody).await;
-    calls.slate(&request, 2, &nobody).await;
-    calls.promote(&request, 2, &nobody).await.unwrap();
-    let ranking = calls.rank(&request).await.unwrap();
+    calls.rank(&request).await.unwrap();
     assert_eq!(last_score(), expected);
-    calls.claim_offers(&ranking.moved_into(2), ClaimOptions::default()).await.unwrap();
+    calls.claim_offers(&[offer("c")], ClaimOptions::default()).await.unwrap();
 
     let (slates, claims) = node.seen(|seen| (seen.slates.clone(), seen.claims.clone()));
-    assert_eq!((slates.len(), claims.len()), (2, 4));
+    assert_eq!((slates.len(), claims.len()), (2, 1));
     for sent in slates {
         assert_eq!(sent.skipped_track_ids, ["a", "d"]);
         assert_eq!((sent.history, sent.promoted_recently), expected);

@@ -56,8 +56,10 @@ async fn both_groups_make_the_same_claim_and_only_one_gets_the_lift() {
             ClaimResult { status: ClaimStatus::FrequencyCap.into(), ..Default::default() },
             ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), ..Default::default() },
         ]));
-        let ranking =
-            client(&[&node]).promote(&RankRequest { listener_id, ..candidates() }, 2, &hold_out).await.unwrap();
+        let client = client(&[&node]);
+        let options = ClaimOptions { slate_size: 2, ..hold_out.claim_options(&listener_id) };
+        let mut ranking = client.rank(&RankRequest { listener_id, ..candidates() }).await.unwrap();
+        ranking.apply_claims(client.claim_offers(&[offer("c"), offer("d")], options).await.unwrap());
 
         let quotes = vec!["c".into(), "d".into()];
         let claim =

@@ -22,12 +22,12 @@ use std::{
 use andante_api::{
     DOMAIN, reason,
     v1::{
-        Candidate, ClaimRequest, Coverage, MissingReason, MissingShard, OutcomeEvent, OutcomeKind, OutcomeStatus,
-        Placement, ScoreRequest, ScoreResponse,
+        Candidate, ClaimRequest, Coverage, MissingReason, MissingShard, Offer, OutcomeEvent, OutcomeKind,
+        OutcomeStatus, ScoreRequest, ScoreResponse,
     },
 };
 use andante_client::{
-    BatcherConfig, CallError, Client, ClientConfig, Deadlines, Incomplete, OutcomeBatcher, Reported, Reread, SendError,
+    BatcherConfig, CallError, Client, ClientConfig, Deadlines, OutcomeBatcher, Reported, Reread, SendError,
 };
 use andante_env::{CallerEnv, Clock};
 use andante_virtual_time::{PipeListener, caller_env};
@@ -54,14 +54,15 @@ fn closed_address() -> String {
     PipeListener::on_new_port().addr.to_string()
 }
 
-fn request(slots: u32) -> ScoreRequest {
+fn request() -> ScoreRequest {
     let candidates = vec![Candidate { track_id: "t".into(), relevance: 1.0 }];
     ScoreRequest {
         listener_id: "l".into(),
         surface: "radio".into(),
         market: "SE".into(),
         candidates,
-        slots,
+        offers: true,
+        slate_length: 1,
         ..Default::default()
     }
 }
@@ -88,10 +89,10 @@ fn event(token: u8) -> OutcomeEvent {
     }
 }
 
-/// A reply with placements whose tokens begin with `mark`, and a missing shard if there is a reason.
-fn reply(mark: u8, placements: u8, missing: Option<MissingReason>) -> ScoreResponse {
+/// A reply with this many offers, and a missing shard if there is a reason.
+fn reply(offers: usize, missing: Option<MissingReason>) -> ScoreResponse {
     ScoreResponse {
-        placements: (0..placements).map(|i| Placement { token: vec![mark, i], ..Default::default() }).collect(),
+        offers: vec![Offer::default(); offers],
         coverage: Some(Coverage {
             missing: missing.iter().map(|reason| MissingShard { shard: 1, reason: *reason as i32 }).collect(),
             ..Default::default()
@@ -106,7 +107,7 @@ async fn a_refused_connection_costs_only_the_time_to_try_the_next_address() {
     let addresses = [closed_address(), closed_address(), node.addr.to_string()];
     let client = Client::connect(caller_env(), ClientConfig::new(addresses)).unwrap();
     for _ in 0..20 {
-        client.score(request(1)).await.unwrap();
+        client.score(request()).await.unwrap();
         client.claim(claim()).await.unwrap();
         client.server_info().await.unwrap();
         assert!(client.report(vec![event(1)]).await.unwrap()[0].acknowledged());
@@ -117,7 +118,7 @@ async fn a_refused_connection_costs_only_the_time_to_try_the_next_address() {
 #[tokio::test(start_paused = true)]
 async fn which_answer_is_retried_for_which_call() {
     let unavailable = || refusal(Code::Unavailable, reason::UNAVAILABLE);
-    // Answer, whether it is tried again: a call that issues tokens, a score that does not, a read, a report.
+    // Answer, whether it is tried again: a claim, a score, a read, a report.
     let table = [
         (unavailable(), [true, true, true, true]),
         (refusal(Code::Unavailable, reason::DRAINING), [true, true, true, true]),
@@ -133,12 +134,8 @@ async fn which_answer_is_retried_for_which_call() {
         let node = Scripted::start().await;
         let client = client(&[&node]);
         node.score(Err(status.clone()));
-        assert_eq!(client.score(request(1)).await.is_ok(), again[0], "{status:?}");
-        assert_eq!(node.seen(|seen| seen.scores), 1 + usize::from(again[0]), "{status:?}");
-        node.score(Err(status.clone()));
-        assert_eq!(client.score(request(0)).await.is_ok(), again[1], "{status:?}");
-        node.score(Err(status.clone()));
-        assert_eq!(client.score(ScoreRequest { offers: true, ..request(0) }).await.is_ok(), again[1], "{status:?}");
+        assert_eq!(client.score(request()).await.is_ok(), again[1], "{status:?}");
+        assert_eq!(node.seen(|seen| seen.scores), 1 + usize::from(again[1]), "{status:?}");
         node.claim(Err(status.clone()));
         assert_eq!(client.claim(claim()).await.is_ok(), again[0], "{status:?}");
         assert_eq!(node.seen(|seen| seen.claims.len()), 1 + usize::from(again[0]), "{status:?}");
@@ -147,19 +144,6 @@ async fn which_answer_is_retried_for_which_call() {
         node.report(Err(status.clone()));
         assert_eq!(client.report(vec![event(1)]).await.is_ok(), again[3], "{status:?}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_answer_that_is_lost_is_unknown_for_a_score_that_places_unless_the_caller_allows_it() {
-    let node = Scripted::start().await;
-    node.score(Err(Status::unavailable("the connection broke")));
-    let error = client(&[&node]).score(request(1)).await.unwrap_err();
-    assert!(matches!(error, CallError::Unknown { .. }) && error.transient() && error.maybe_done(), "{error}");
-
-    node.score(Err(Status::unavailable("the connection broke")));
-    let score_retries = ScoreRetries { lost_placements: true, ..ScoreRetries::default() };
-    let client = Client::connect(caller_env(), ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
-    client.score(request(1)).await.unwrap();
 }
 
 /// With this clock, a client measures the same latency for all nodes.
@@ -221,7 +205,7 @@ async fn a_node_that_stops_in_order_fails_no_call_and_is_not_held_up() {
         let over = AtomicBool::new(false);
         let callers = (0..32).map(|_| async {
             while !over.load(Ordering::Relaxed) {
-                client.score(request(1)).await.expect("no call fails");
+                client.score(request()).await.expect("no call fails");
             }
         });
         let stopping = async {
@@ -242,7 +226,7 @@ async fn the_deadline_is_sent_and_kept_by_this_side_too() {
     let deadlines = Deadlines { score: Duration::from_millis(80), ..Deadlines::default() };
     let client = Client::connect(caller_env(), ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
     let begun = Instant::now();
-    let error = client.score(request(1)).await.unwrap_err();
+    let error = client.score(request()).await.unwrap_err();
     assert!(begun.elapsed() >= Duration::from_millis(80) && begun.elapsed() < AMPLE);
     assert!(matches!(error, CallError::Unknown { .. }), "{error}");
     assert!(error.to_string().contains("80ms"), "{error}");
@@ -269,46 +253,24 @@ async fn unreachable_addresses_are_named_at_once_or_after_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_incomplete_reply_is_completed_and_the_unused_placements_are_released() {
-    let node = Scripted::start().await;
-    node.score(Ok(reply(1, 2, Some(MissingReason::NoLeader))));
-    node.score(Ok(reply(2, 1, None)));
-    let answer = client(&[&node]).score(request(2)).await.unwrap();
-    assert_eq!(answer.placements[0].token, [2, 0]);
-    node.until(|seen| !seen.reports.is_empty()).await;
-    let released = node.seen(|seen| seen.reports[0].clone());
-    let tokens: Vec<_> = released.iter().map(|event| event.token.clone()).collect();
-    assert_eq!(tokens, [vec![1, 0], vec![1, 1]]);
-    assert!(released.iter().all(|event| event.kind() == OutcomeKind::NotUsed));
+async fn an_incomplete_reply_is_completed_unless_the_caller_takes_it_as_it_is() {
+    for (accepts_incomplete, offers) in [(false, 1), (true, 2)] {
+        let node = Scripted::start().await;
+        node.score(Ok(reply(2, Some(MissingReason::NoLeader))));
+        node.score(Ok(reply(1, None)));
+        let client = Client::connect(caller_env(), ClientConfig { accepts_incomplete, ..config(&[&node]) }).unwrap();
+        assert_eq!(client.score(request()).await.unwrap().offers.len(), offers);
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_incomplete_reply_is_better_than_an_error() {
     let node = Scripted::start().await;
-    node.score(Ok(reply(1, 1, Some(MissingReason::Catalog))));
+    node.score(Ok(reply(1, Some(MissingReason::Catalog))));
     node.score(Err(refusal(Code::InvalidArgument, reason::INVALID_REQUEST)));
-    let answer = client(&[&node]).score(request(1)).await.unwrap();
-    assert_eq!(answer.placements[0].token, [1, 0]);
-    assert_eq!(node.seen(|seen| (seen.scores, seen.reports.len())), (2, 0), "what is used is not released");
-}
+    let answer = client(&[&node]).score(request()).await.unwrap();
 
-#[tokio::test(start_paused = true)]
-async fn a_caller_may_take_incomplete_replies_as_they_are() {
-    let table = [
-        (Incomplete::Accept, 0, 1),
-        (Incomplete::Accept, 1, 1),
-        (Incomplete::RetryUnplaced, 0, 2),
-        (Incomplete::RetryUnplaced, 1, 1),
-        (Incomplete::RetryAndRelease, 1, 2),
-    ];
-    for (incomplete, placements, calls) in table {
-        let node = Scripted::start().await;
-        node.score(Ok(reply(1, placements, Some(MissingReason::NoLeader))));
-        let score_retries = ScoreRetries { incomplete, ..ScoreRetries::default() };
-        let client = Client::connect(caller_env(), ClientConfig { score_retries, ..config(&[&node]) }).unwrap();
-        client.score(request(1)).await.unwrap();
-        assert_eq!(node.seen(|seen| seen.scores), calls, "{incomplete:?} {placements}");
-    }
+    assert_eq!((answer.offers.len(), node.seen(|seen| seen.scores)), (1, 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -359,11 +321,11 @@ async fn the_token_goes_along_with_each_call_and_shows_nowhere() {
     let node = Scripted::start().await;
     let client =
         Client::connect(caller_env(), ClientConfig { token: Some("s3cret".into()), ..config(&[&node]) }).unwrap();
-    client.score(request(1)).await.unwrap();
+    client.score(request()).await.unwrap();
     client.report(vec![event(1)]).await.unwrap();
     assert_eq!(node.seen(|seen| seen.authorizations.clone()), ["Bearer s3cret", "Bearer s3cret"]);
     node.score(Err(Status::unauthenticated("no")));
-    let error = client.score(request(1)).await.unwrap_err();
+    let error = client.score(request()).await.unwrap_err();
     assert!(!format!("{error:?} {error} {client:?}").contains("s3cret"));
 }
 
@@ -372,8 +334,8 @@ async fn a_header_goes_with_every_attempt_of_the_client_that_has_it() {
     let node = Scripted::start().await;
     let client = Client::connect(caller_env(), config(&[&node])).unwrap();
     node.score(Err(Status::unavailable("try again")));
-    client.with_header("Traceparent", "00-a-b-01").unwrap().score(request(0)).await.unwrap();
-    client.score(request(0)).await.unwrap();
+    client.with_header("Traceparent", "00-a-b-01").unwrap().score(request()).await.unwrap();
+    client.score(request()).await.unwrap();
     assert_eq!(node.seen(|seen| seen.trace_parents.clone()), ["00-a-b-01", "00-a-b-01"]);
     for (name, value) in [("Authorization", "x"), ("grpc-timeout", "1S"), ("a b", "x"), ("a", "x\n"), ("a", "é")] {
         assert!(client.with_header(name, value).unwrap_err().to_string().contains(name));
@@ -393,11 +355,11 @@ async fn a_refused_call_is_repeated_only_if_the_token_has_a_successor() {
         let config = ClientConfig { token: Some("old".into()), reread_token: Some(reread_token), ..config(&[&node]) };
         let client = Client::connect(caller_env(), config).unwrap();
         node.score(Err(Status::unauthenticated("revoked")));
-        assert_eq!(client.score(request(1)).await.is_ok(), sent.len() == 2, "{reread:?}");
+        assert_eq!(client.score(request()).await.is_ok(), sent.len() == 2, "{reread:?}");
         assert_eq!(node.seen(|seen| seen.authorizations.clone()), sent);
         // The new token has no successor.
         node.score(Err(Status::unauthenticated("revoked")));
-        assert!(matches!(client.score(request(1)).await, Err(CallError::Refused(_))));
+        assert!(matches!(client.score(request()).await, Err(CallError::Refused(_))));
     }
 }
 

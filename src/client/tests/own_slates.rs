@@ -1,7 +1,7 @@
 //! A ranker's own slate keeps its order, whatever the node answers.
 
 use andante_api::v1::{BuildSlateResponse, Placement, SlateTrack};
-use andante_client::{HoldOut, RankRequest, event};
+use andante_client::{HoldOut, RankRequest};
 use tonic::Status;
 
 use crate::{client, scripted::Scripted, slates::ids};
@@ -57,13 +57,12 @@ async fn an_older_node_or_an_error_leaves_the_slate_unchanged() {
     }));
     node.slate(Err(Status::unimplemented("no such method")));
     node.slate(Err(Status::invalid_argument("market is required")));
-    for cause in ["older version", "no such method", "market is required"] {
+    for cause in ["older than version 0.8.0", "no such method", "market is required"] {
         let slate = client.build_own_slate(&request(), 3, &[], &HoldOut::default()).await;
         assert_eq!(ids(&slate.tracks), ["seed", "", "b"]);
         assert_eq!((slate.placements().count(), slate.held_out.len(), slate.listener_cost), (0, 0, 0.0));
         assert!(slate.error.unwrap().to_string().contains(cause));
     }
-    node.until(|seen| seen.reports == [[event::not_used(b"c"), event::not_used(b"d")]]).await;
     assert_eq!(node.seen(|seen| seen.scores), 0);
 }
 

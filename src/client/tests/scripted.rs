@@ -66,7 +66,7 @@ pub(crate) struct Scripted {
     state: Arc<Mutex<State>>,
     /// While true, no Report is answered.
     held: watch::Sender<bool>,
-    /// While true, no Score is answered.
+    /// While true, no Score and no BuildSlate is answered.
     silent: Arc<Mutex<bool>>,
     pub(crate) health: HealthReporter,
     pub(crate) addr: SocketAddr,
@@ -145,7 +145,7 @@ impl Scripted {
         self.state.lock().unwrap().report_screen = Some(Box::new(screen));
     }
 
-    /// Scores are never answered.
+    /// Scores and slates are never answered.
     pub(crate) fn ignore_scores(&self) {
         *self.silent.lock().unwrap() = true;
     }
@@ -194,6 +194,19 @@ impl Handlers {
         }
         count(&mut state.seen);
     }
+
+    /// Applies the screen and the silence to a Score or a BuildSlate.
+    async fn admit<T>(&self, call: &Request<T>, request: &v1::ScoreRequest) -> Result<(), Status> {
+        let trace_parent = call.metadata().get("traceparent").map(|value| value.to_str().unwrap());
+        let code = self.state.lock().unwrap().screen.as_ref().and_then(|screen| screen(trace_parent, request));
+        if let Some(code) = code {
+            return Err(Status::new(code, "screened"));
+        }
+        if *self.silent.lock().unwrap() {
+            std::future::pending::<()>().await;
+        }
+        Ok(())
+    }
 }
 
 /// A result.
@@ -214,15 +227,7 @@ impl score::ScoreService for Handlers {
             seen.scores += 1;
             seen.last_score = request.get_ref().clone();
         });
-        let trace_parent = request.metadata().get("traceparent").map(|value| value.to_str().unwrap());
-        let code =
-            self.state.lock().unwrap().screen.as_ref().and_then(|screen| screen(trace_parent, request.get_ref()));
-        if let Some(code) = code {
-            return Err(Status::new(code, "screened"));
-        }
-        if *self.silent.lock().unwrap() {
-            std::future::pending::<()>().await;
-        }
+        self.admit(&request, request.get_ref()).await?;
         let next = self.state.lock().unwrap().scores.pop_front();
         next.unwrap_or_else(|| Ok(v1::ScoreResponse::default())).map(Response::new)
     }
@@ -242,6 +247,7 @@ impl slate::SlateService for Handlers {
         request: Request<v1::BuildSlateRequest>,
     ) -> Result<Response<v1::BuildSlateResponse>, Status> {
         self.note(&request, |seen| seen.slates.push(request.get_ref().clone()));
+        self.admit(&request, &request.get_ref().clone().into_score_request()).await?;
         let next = self.state.lock().unwrap().slates.pop_front();
         next.unwrap_or_else(|| Ok(v1::BuildSlateResponse::default())).map(Response::new)
     }

@@ -1,5 +1,5 @@
 -- A training table.
--- It needs feed.sql, and decisions.sql or decisions-of-slots.sql.
+-- It needs feed.sql and decisions.sql.
 WITH placed AS (
     SELECT DISTINCT ON (offer_id) offer_id, allowance, sequence, placement_id, hold_out
     FROM claims

@@ -251,7 +251,7 @@ mod tests {
         // These conditions cannot block without their restriction.
         let own = [DeliveryCondition::Markets, DeliveryCondition::Surfaces];
         for condition in
-            (0..).map_while(|number| DeliveryCondition::try_from(number).ok()).filter(|it| !own.contains(it))
+            (0..256).filter_map(|number| DeliveryCondition::try_from(number).ok()).filter(|it| !own.contains(it))
         {
             let Advice { remedy, technical, .. } = fitted(condition, Restrictions::default());
             for words in ["floor", "add markets", "markets or", "surfaces", "listener_cap"] {
@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn no_obstacle_is_told_in_the_words_of_engineers() {
-        for condition in (0..).map_while(|number| DeliveryCondition::try_from(number).ok()) {
+        for condition in (0..256).filter_map(|number| DeliveryCondition::try_from(number).ok()) {
             let Advice { obstacle, remedy, .. } = of(condition);
             for word in ["`", "_", "ranker", "candidate", "token", "bid", "cluster", "placement", "allowance"] {
                 assert!(!obstacle.contains(word) && !remedy.contains(word), "{condition:?} has {word}");

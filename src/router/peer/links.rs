@@ -320,7 +320,7 @@ fn traced<T>(message: T) -> Request<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::{pin::Pin, sync::atomic::AtomicBool};
+    use std::pin::Pin;
 
     use andante_cluster::env::SystemClock;
     use futures::{Stream, future::join_all};

@@ -54,7 +54,7 @@ fn assert_fills(report: &Report, allowed: u64, cluster: (usize, bool)) {
 fn a_node_without_the_replica_gives_the_next_best_campaign_its_turn() {
     let candidates = [("x", 1.0), ("a", 0.99), ("b", 0.91), ("c", 0.83), ("d", 0.75), ("e", 0.67)];
     for cluster @ (nodes, sends_history) in CLUSTERS {
-        let options = Options { nodes, sends_history, slate_length: Some(1), ..Options::default() };
+        let options = Options { nodes, sends_history, slate_length: 1, ..Options::default() };
         let report = radio(100, &candidates, &['a', 'b', 'c', 'd', 'e'].map(|letter| (letter, 3)), options);
         assert_fills(&report, 12 * LISTENERS, cluster);
     }
@@ -64,7 +64,7 @@ fn a_node_without_the_replica_gives_the_next_best_campaign_its_turn() {
 fn an_album_wins_no_more_positions_than_its_cap_has_room_for() {
     let candidates = [("x1", 1.0), ("x2", 0.99), ("a1", 0.8), ("a2", 0.8), ("a3", 0.8), ("b", 0.6)];
     for cluster @ (nodes, sends_history) in CLUSTERS {
-        let options = Options { nodes, sends_history, slate_length: Some(2), ..Options::default() };
+        let options = Options { nodes, sends_history, slate_length: 2, ..Options::default() };
         assert_fills(&radio(100, &candidates, &[('a', 1), ('b', 0)], options), 13 * LISTENERS, cluster);
     }
 }
@@ -73,7 +73,7 @@ fn an_album_wins_no_more_positions_than_its_cap_has_room_for() {
 fn a_cap_holds_if_the_reports_come_a_day_later() {
     for (nodes, sends_history) in CLUSTERS {
         let options = Options { nodes, sends_history, report_after_ms: Some(DAY_MS), ..Options::default() };
-        let report = radio(9_000, &[("x", 1.0), ("a", 0.9)], &[('a', 3)], Options { slate_length: Some(1), ..options });
+        let report = radio(9_000, &[("x", 1.0), ("a", 0.9)], &[('a', 3)], Options { slate_length: 1, ..options });
         assert_eq!(report.placements, 3 * LISTENERS, "{nodes} nodes, {sends_history}");
     }
 }
@@ -81,8 +81,8 @@ fn a_cap_holds_if_the_reports_come_a_day_later() {
 #[test]
 fn with_a_history_twelve_nodes_ask_the_leader_for_no_more_tokens_than_without_a_cap() {
     let calls = |cap, sends_history| {
-        let options = Options { nodes: 12, sends_history, slate_length: Some(1), ..Options::default() };
-        radio(9_000, &[("x", 1.0), ("a", 0.9)], &[('a', cap)], options).exchange.unwrap().calls_for_tokens
+        let options = Options { nodes: 12, sends_history, slate_length: 1, ..Options::default() };
+        radio(9_000, &[("x", 1.0), ("a", 0.9)], &[('a', cap)], options).exchange.calls_for_tokens
     };
     let [uncapped, with_history, without] = [calls(0, false), calls(12, true), calls(12, false)];
     // Without a history, the nine nodes without a replica ask for each of their tokens.

@@ -2,6 +2,5 @@
 
 mod caps;
 mod demo;
-mod fake_node;
 mod market;
 mod recording;

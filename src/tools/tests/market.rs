@@ -34,7 +34,7 @@ fn ten_minutes_are_enough_if_every_placement_is_finished_and_edits_take_effect_a
     let report = small_market([30, 200], Options { reports: Reports::Complete, ..short });
     assert!(report.utilisation[0] >= 0.97, "{:?}", report.utilisation);
     assert_eq!(report.at_old_price, 0);
-    assert!(report.exchange.unwrap().refused_claims <= report.placements / 50, "{:?}", report.exchange);
+    assert!(report.exchange.refused_claims <= report.placements / 50, "{:?}", report.exchange);
 }
 
 #[test]
@@ -56,12 +56,10 @@ fn odd_input_leaves_the_spend_as_it_was() {
 
 #[test]
 fn small_budgets_are_delivered_on_fifty_nodes_that_seldom_see_them() {
-    for slots in [false, true] {
-        let report = small_market([10, 100], Options { nodes: 50, slots, ..Options::default() });
-        assert!(report.utilisation[2] >= 0.97, "{:?}", report.utilisation);
-        // Small budgets aim to finish a tenth of the flight early.
-        assert!(report.progress.iter().all(|at| (at.billed - at.planned).abs() <= 0.15), "{:?}", report.progress);
-    }
+    let report = small_market([10, 100], Options { nodes: 50, ..Options::default() });
+    assert!(report.utilisation[2] >= 0.97, "{:?}", report.utilisation);
+    // Small budgets aim to finish a tenth of the flight early.
+    assert!(report.progress.iter().all(|at| (at.billed - at.planned).abs() <= 0.15), "{:?}", report.progress);
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn a_replay_of_the_decision_log_gives_the_cost_and_the_gain_that_can_be_counted_
     let notes = recording.add_campaigns(vec![(2, radio), (3, campaign("b", vec!["b".into()], 5, hour))], START_MS);
     assert_eq!(notes, Ok(vec![]));
     let recording = Some(Arc::new(recording));
-    let options = Options { recording, slate_length: Some(2), report_after_ms: Some(2_000), ..Options::default() };
+    let options = Options { recording, slate_length: 2, report_after_ms: Some(2_000), ..Options::default() };
 
     // The campaign for b can place nothing, so it earns no protection.
     let Report { requests, placements, allocation: found, .. } = run(&options).unwrap();
@@ -108,7 +108,7 @@ fn with_one_campaign(mut recording: Recording) -> Options {
     recording
         .add_campaigns(vec![(2, campaign("b", vec!["b".into()], 500, [START_MS, START_MS + 2 * HOUR_MS]))], START_MS)
         .unwrap();
-    Options { recording: Some(Arc::new(recording)), slate_length: Some(1), ..Options::default() }
+    Options { recording: Some(Arc::new(recording)), slate_length: 1, ..Options::default() }
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn the_order_of_requests_and_the_number_format_of_ids_change_nothing() {
         assert!(!recording.assumptions().concat().contains("chance"));
         let booked = campaign("b", vec![format!("20{}", spellings[0])], 100, [START_MS, START_MS + 2 * HOUR_MS]);
         recording.add_campaigns(vec![(2, booked)], START_MS).unwrap();
-        run(&Options { recording: Some(Arc::new(recording)), slate_length: Some(1), ..Options::default() }).unwrap()
+        run(&Options { recording: Some(Arc::new(recording)), slate_length: 1, ..Options::default() }).unwrap()
     };
     let expected = replay(&[""], false);
     assert!(expected.placements > 0);
@@ -256,7 +256,7 @@ fn pinned_tracks_and_own_slates_change_who_is_displaced() {
     ] {
         let text = rows("at_ms,listener,track_ids,relevances", &format!("T,L,a;b;c,{relevances}"));
         let options = with_one_campaign(Recording::read(&text).unwrap());
-        let report = run(&Options { own_slates, slate_length: Some(length), ..options }).unwrap();
+        let report = run(&Options { own_slates, slate_length: length, ..options }).unwrap();
         assert_eq!(report.placements, placements, "{relevances}");
         assert!((report.allocation.listener_cost - cost).abs() < 1e-9, "{relevances}: {:?}", report.allocation);
     }
@@ -270,8 +270,7 @@ fn booked(flights: &[(u64, [u64; 2])]) -> (Vec<u64>, bool) {
         .map(|(line, (plays, flight))| (line, campaign(&format!("c{line}"), vec!["b".into()], *plays, *flight)));
     recording.add_campaigns(sheet.collect(), START_MS).unwrap();
     let is_moved = recording.moved_note().is_some();
-    let report =
-        run(&Options { recording: Some(Arc::new(recording)), slate_length: Some(1), ..Options::default() }).unwrap();
+    let report = run(&Options { recording: Some(Arc::new(recording)), slate_length: 1, ..Options::default() }).unwrap();
     (report.allocation.campaigns.iter().map(|campaign| campaign.plays).collect(), is_moved)
 }
 

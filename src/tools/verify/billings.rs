@@ -31,7 +31,7 @@ impl Billings {
         let mut record = Record::default();
         for spec in &specs {
             let mut tally = Tally::new(&spec.name, spec.price_micros);
-            // When the client repeats a score, it releases the placements of the discarded reply by itself.
+            // A node releases the tokens that reach it too late for their slate.
             tally.released.unknown = u64::MAX;
             record.tallies.insert(spec.name.clone(), tally);
         }

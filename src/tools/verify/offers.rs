@@ -216,8 +216,7 @@ mod tests {
     #[test]
     fn each_fault_of_an_offer_is_found() {
         assert_eq!(wrong_offers(|_, _| {}), 0);
-        let faults: [fn(&mut ScoreRequest, &mut ScoreResponse); 11] = [
-            |_, reply| reply.placements.push(Placement::default()),
+        let faults: [fn(&mut ScoreRequest, &mut ScoreResponse); 10] = [
             |_, reply| reply.offers_expire_ms = 0,
             |_, reply| reply.offers.push(offer()),
             |_, reply| reply.offers[0].campaign = "other".into(),

@@ -307,16 +307,4 @@ mod tests {
         let [a, c] = &scored.tracks[..] else { panic!("two candidates have campaigns") };
         assert_eq!((a.relevance, a.rows[0].campaign.as_str(), a.rows.len(), c.offer.as_str()), (0.7, "high", 2, ""));
     }
-
-    #[test]
-    fn the_offer_goes_to_the_highest_price_among_the_strong_scores() {
-        let offer = |others: &[(&str, f64, u64)]| {
-            let all = [("best", 0.8, 10)].iter().chain(others);
-            let decisions: Vec<_> = all.map(|(name, score, price)| decision(0, name, *score, *price)).collect();
-            offer(&decisions.iter().collect::<Vec<_>>())
-        };
-        assert_eq!(offer(&[("idle", 0.0, 99)]), "The campaign best would make the offer.");
-        assert!(offer(&[("dear", 0.5, 20), ("weak", 0.3, 99)]).starts_with("The campaign dear would"));
-        assert!(offer(&[("equal", 0.5, 10)]).contains("chance"));
-    }
 }

@@ -14,7 +14,7 @@ use super::{
     Args,
     cluster::Cluster,
     figures::{Figure, Meter, Row},
-    scores::{Scored, mix},
+    scores::{SLATE_LENGTH, Scored, mix},
     turns,
 };
 
@@ -75,9 +75,9 @@ async fn compare(
 pub(crate) async fn crowded(args: &Args) -> anyhow::Result<Vec<Row>> {
     let track_ids: Vec<String> = (0..CROWDED_TRACKS).map(|track| format!("hit-{track}")).collect();
     let request = ScoreRequest {
-        track_ids: track_ids.clone(),
-        relevances: vec![1.0; CROWDED_TRACKS],
-        candidates: Vec::new(),
+        // The crowded tracks just miss the slate.
+        track_ids: (0..SLATE_LENGTH).map(|rank| format!("organic-{rank}")).chain(track_ids.clone()).collect(),
+        relevances: [vec![1.0; SLATE_LENGTH as usize], vec![0.99; CROWDED_TRACKS]].concat(),
         ..mix(Flow::Offers).request(0)
     };
     let mut rows = Vec::new();

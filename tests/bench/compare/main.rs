@@ -59,8 +59,6 @@ enum With {
     Slates,
     /// Offers and claims on the second of `--programs` with those on the first.
     Offers,
-    /// Requests with slots on each of `--programs` with the same requests on the first.
-    Slots,
     /// Settles on the second of `--programs` with settles on the first, in calls of 1 and of 100 outcomes.
     Settles,
     /// The same in batches, with 800 and with 2,400 wide campaigns in one shard. It runs only if it is named.
@@ -70,7 +68,7 @@ enum With {
     Flows,
     /// On each of `--programs`, a request whose tracks have 5,000 campaigns with one whose tracks have 500.
     Crowded,
-    /// On each of `--programs`, requests with slots for 100,000 live campaigns with those for 2,000. It runs only if it is
+    /// On each of `--programs`, finished slates for 100,000 live campaigns with those for 2,000. It runs only if it is
     /// named.
     Many,
     /// Scores and settles with a reader of the feed and a 1 % decision log, with the same work without them. It also
@@ -85,7 +83,7 @@ enum With {
 
 impl With {
     fn needs_programs(self) -> bool {
-        matches!(self, Self::Slates | Self::Offers | Self::Slots | Self::Settles) || self.must_be_named()
+        matches!(self, Self::Slates | Self::Offers | Self::Settles) || self.must_be_named()
     }
 
     fn must_be_named(self) -> bool {
@@ -96,7 +94,7 @@ impl With {
 /// Compares Andante with others, side by side.
 #[derive(Debug, clap::Parser)]
 struct Args {
-    /// The comparisons to run. By default these are `slates`, `offers`, `slots` and `settles` if `--programs` is given, and
+    /// The comparisons to run. By default these are `slates`, `offers` and `settles` if `--programs` is given, and
     /// otherwise all that do not need it.
     with: Vec<With>,
     /// Optimised programs to compare. The first one is the baseline. A relative path starts at the root of the
@@ -155,9 +153,8 @@ fn main() -> anyhow::Result<()> {
         has_programs || !chosen.iter().any(|with| with.needs_programs()),
         "this comparison needs --programs"
     );
-    let is_pair = |with: &&With| {
-        matches!(with, With::Slates | With::Offers | With::Slots | With::Settles | With::Histories | With::Flows)
-    };
+    let is_pair =
+        |with: &&With| matches!(with, With::Slates | With::Offers | With::Settles | With::Histories | With::Flows);
     anyhow::ensure!(args.programs.len() > 1 || !chosen.iter().any(is_pair), "this comparison needs two --programs");
     // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
     let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -171,7 +168,6 @@ fn main() -> anyhow::Result<()> {
             With::Slates => one_thread.block_on(programs::slates(&args))?,
             With::Many => one_thread.block_on(programs::many(&args))?,
             With::Offers => one_thread.block_on(programs::offers(&args))?,
-            With::Slots => one_thread.block_on(programs::slots(&args))?,
             With::Settles => runtime.block_on(settles::compare(&args))?,
             With::Histories => runtime.block_on(settles::histories(&args))?,
             With::Flows => {

@@ -20,7 +20,7 @@ use super::{
     encoded::{BUILD_SLATE, CLAIM, SCORE, call, quotes},
     feed::Reader,
     figures::{Figure, Row},
-    scores::{HOUR_MS, SLATE_LENGTH, Scored, mix},
+    scores::{HOUR_MS, Scored, mix},
     turns,
 };
 
@@ -35,50 +35,28 @@ const SAMPLE: u64 = 32;
 /// look fast.
 const SERVED_SHARE_MIN: f64 = 0.95;
 
-/// Both programs answer requests for offers. The second one also answers the same requests with a slate length.
+/// All programs answer the same requests for offers.
 pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
-    let baseline = &args.programs[0];
-    let program = &args.programs[1];
-    let large = || Mix { candidates: 500, placements: 0, ..mix(Flow::Offers) };
-    let packed = [
-        Side::start(baseline, large()).await?,
-        Side::start(program, large()).await?,
-        Side::start(program, Mix { slate_length: SLATE_LENGTH, ..large() }).await?,
-    ];
-    let name = |side: usize| format!("500 candidates, offers {} a slate length", ["without", "with"][side - 1]);
-    let mut rows = measure(args, &packed, name).await?;
-    for (side, sampled) in packed.iter().enumerate().skip(1) {
-        let Sample { reply_bytes, offers, .. } = sampled.sample().await?;
-        println!("{}: a reply has {reply_bytes:.0} bytes with {offers:.1} offers", name(side));
+    let large = Mix { candidates: 500, placements: 0, ..mix(Flow::Offers) };
+    let mut rows = Vec::new();
+    for (what, mix) in [("500 candidates, offers", large), ("50 candidates, offers and five claims", mix(Flow::Offers))]
+    {
+        let mut sides = Vec::new();
+        for program in &args.programs {
+            sides.push(Side::start(program, mix.clone()).await?);
+        }
+        rows.extend(measure(args, &sides, |side| format!("{what}: {}", args.programs[side].display())).await?);
     }
-    drop(packed);
-    let claiming = [
-        Side::start(baseline, mix(Flow::Offers)).await?,
-        Side::start(program, mix(Flow::Offers)).await?,
-        Side::start(program, Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Slots) }).await?,
-    ];
-    let name =
-        |side: usize| format!("50 candidates, {}", ["offers and five claims", "slots with a slate length"][side - 1]);
-    rows.extend(measure(args, &claiming, name).await?);
     Ok(rows)
-}
-
-/// All programs answer the same requests with slots.
-pub(crate) async fn slots(args: &Args) -> anyhow::Result<Vec<Row>> {
-    let mut sides = Vec::new();
-    for program in &args.programs {
-        sides.push(Side::start(program, mix(Flow::Slots)).await?);
-    }
-    measure(args, &sides, |side| format!("50 candidates, five slots: {}", args.programs[side].display())).await
 }
 
 /// On each program, a node with many live campaigns beside one with the usual number.
 pub(crate) async fn many(args: &Args) -> anyhow::Result<Vec<Row>> {
     let mut rows = Vec::new();
     for program in &args.programs {
-        let many = Mix { campaigns: MANY_CAMPAIGNS, ..mix(Flow::Slots) };
-        let sides = [Side::start(program, mix(Flow::Slots)).await?, Side::start(program, many).await?];
-        let name = |_| format!("five slots with 100,000 campaigns, beside 2,000: {}", program.display());
+        let many = Mix { campaigns: MANY_CAMPAIGNS, ..mix(Flow::Slate) };
+        let sides = [Side::start(program, mix(Flow::Slate)).await?, Side::start(program, many).await?];
+        let name = |_| format!("a finished slate with 100,000 campaigns, beside 2,000: {}", program.display());
         rows.extend(measure(args, &sides, name).await?);
     }
     Ok(rows)
@@ -88,7 +66,7 @@ pub(crate) async fn many(args: &Args) -> anyhow::Result<Vec<Row>> {
 pub(crate) async fn slates(args: &Args) -> anyhow::Result<Vec<Row>> {
     let mut sides = Vec::new();
     for program in &args.programs {
-        sides.push(Side::start(program, Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Slate) }).await?);
+        sides.push(Side::start(program, mix(Flow::Slate)).await?);
     }
     measure(args, &sides, |side| format!("50 candidates, a finished slate: {}", args.programs[side].display())).await
 }
@@ -142,7 +120,6 @@ struct Side {
 /// The averages of some replies.
 #[derive(Default)]
 struct Sample {
-    reply_bytes: f64,
     offers: f64,
     placements: f64,
 }
@@ -169,7 +146,6 @@ impl Side {
         let share = |count: usize| count as f64 / SAMPLE as f64;
         for number in 0..SAMPLE {
             let [scored, claimed] = self.caller.request(number).await?;
-            sample.reply_bytes += share(scored.len());
             if self.mix.flow == Flow::Slate {
                 sample.placements += share(BuildSlateResponse::decode(scored)?.placements().count());
                 continue;
@@ -178,19 +154,19 @@ impl Side {
             let claimed = ClaimResponse::decode(claimed)?;
             let claimed = claimed.results.iter().filter(|result| result.placement.is_some());
             sample.offers += share(scored.offers.len());
-            sample.placements += share(scored.placements.len() + claimed.count());
+            sample.placements += share(claimed.count());
         }
         Ok(sample)
     }
 
     /// Checks that the node does the work that is measured.
     async fn check(&self) -> anyhow::Result<()> {
-        let Sample { offers, placements, .. } = self.sample().await?;
-        let Mix { flow, promoted, slate_length, .. } = self.mix;
+        let Sample { offers, placements } = self.sample().await?;
+        let Mix { flow, slate_length, .. } = self.mix;
         // At least half of a slate's tracks must get an offer.
-        let offers_due = if slate_length > 0 { f64::from(slate_length) / 2.0 } else { promoted as f64 };
+        let offers_due = f64::from(slate_length) / 2.0;
         let all_offers = if flow == Flow::Offers { offers_due } else { 0.0 };
-        let all_placements = if flow == Flow::Preview { 0.0 } else { self.mix.placements.into() };
+        let all_placements = f64::from(self.mix.placements);
         ensure!(
             offers >= SERVED_SHARE_MIN * all_offers && placements >= SERVED_SHARE_MIN * all_placements,
             "{} gave only {offers:.1} of {all_offers} offers and {placements:.1} of {all_placements} placements",

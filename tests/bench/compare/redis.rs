@@ -1,6 +1,6 @@
 //! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them,
 //! and takes a token from each winner. Redis is one process and writes nothing to its disk. The script needs one call,
-//! as a finished slate and slots do, while offers need a second call for their claim.
+//! as a finished slate does, while offers need a second call for their claim.
 
 use std::{
     net::Ipv4Addr,
@@ -20,12 +20,11 @@ use super::{
     cluster::until,
     figures::{Figure, Row},
     process::Process,
-    scores::{AWAKE_AFTER, Scored, flows, load, mix, requests, start_cluster, with_slots},
+    scores::{AWAKE_AFTER, CLAIMS, Scored, flows, load, mix, recommended, requests, start_cluster},
 };
 
 const CONNECTIONS: usize = 4;
 const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 3, 1), 6379);
-const SLOTS: u32 = 5;
 
 /// A process of Redis with the campaigns.
 struct Redis {
@@ -54,7 +53,7 @@ impl Redis {
             self.connections.push(client.get_multiplexed_async_connection().await?);
         }
         let mut pipe = redis::pipe();
-        for spec in mix(Flow::Slots).specs(0) {
+        for spec in mix(Flow::Slate).specs(0) {
             for track in &spec.track_ids {
                 pipe.cmd("HSET").arg("tracks").arg(track).arg(&spec.name).ignore();
             }
@@ -62,9 +61,9 @@ impl Redis {
             pipe.cmd("HSET").arg(&spec.name).arg(&campaign).ignore();
         }
         pipe.query_async::<()>(&mut self.connections[0]).await?;
-        let reply = score(&self.script, self.connections[0].clone(), &with_slots(SLOTS).request(0)).await?;
+        let reply = score(&self.script, self.connections[0].clone(), &recommended().request(0)).await?;
         let Value::Array(parts) = &reply else { anyhow::bail!("{reply:?}") };
-        ensure!(matches!(&parts[1], Value::Array(placed) if placed.len() == SLOTS as usize), "{reply:?}");
+        ensure!(matches!(&parts[1], Value::Array(placed) if placed.len() == CLAIMS), "{reply:?}");
         Ok(())
     }
 
@@ -93,15 +92,15 @@ async fn score(
     request: &ScoreRequest,
 ) -> anyhow::Result<Value> {
     let mut call = script.prepare_invoke();
-    call.arg(request.slots);
-    for candidate in &request.candidates {
-        call.arg(&candidate.track_id).arg(candidate.relevance);
+    call.arg(CLAIMS);
+    for (track_id, relevance) in request.track_ids.iter().zip(&request.relevances) {
+        call.arg(track_id).arg(relevance);
     }
     Ok(call.invoke_async(&mut connection).await?)
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let slots = requests(&with_slots(SLOTS));
+    let scripted = requests(&recommended());
     let length = Duration::from_secs(args.seconds.into());
     let flows = flows();
     let mut rows = Vec::new();
@@ -113,7 +112,7 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>
         let mut of_flows =
             flows.each_ref().map(|(flow, ..)| Row::new(format!("{nodes} of ours beside one Redis, {flow}")));
         for _ in 0..args.rounds {
-            let theirs = runtime.block_on(redis.measure(&slots, args.clients, length))?;
+            let theirs = runtime.block_on(redis.measure(&scripted, args.clients, length))?;
             for (row, (_, builds_slates, requests)) in of_flows.iter_mut().zip(&flows) {
                 scored.builds_slates = *builds_slates;
                 row.add(runtime.block_on(scored.measure(requests, args.clients, length))?, theirs);

@@ -55,11 +55,10 @@ pub(crate) fn mix(flow: Flow) -> Mix {
 }
 
 /// The flows that are compared with other servers, each with whether it builds slates.
-pub(crate) fn flows() -> [(&'static str, bool, Arc<[ScoreRequest]>); 3] {
+pub(crate) fn flows() -> [(&'static str, bool, Arc<[ScoreRequest]>); 2] {
     [
         ("a finished slate", true, requests(&recommended())),
         ("offers and a claim of five", false, requests(&recommended())),
-        ("five slots", false, requests(&with_slots(CLAIMS as u32))),
     ]
 }
 
@@ -72,14 +71,9 @@ pub(crate) fn start_cluster(nodes: usize) -> Cluster {
     cluster
 }
 
-/// The usual mix with a slate length.
+/// The usual mix with requests for offers.
 pub(crate) fn recommended() -> Mix {
-    Mix { slate_length: SLATE_LENGTH, ..mix(Flow::Offers) }
-}
-
-/// The usual mix with this number of slots in each request. With 0, the requests are previews.
-pub(crate) fn with_slots(slots: u32) -> Mix {
-    Mix { placements: slots, ..mix(Flow::Slots) }
+    mix(Flow::Offers)
 }
 
 pub(crate) fn requests(mix: &Mix) -> Arc<[ScoreRequest]> {
@@ -107,7 +101,7 @@ impl Scored {
 
     /// Imports the campaigns of the usual mix into a cluster.
     pub(crate) async fn with_campaigns(cluster: &Cluster) -> anyhow::Result<Self> {
-        Self::with_specs(cluster, mix(Flow::Slots).specs(SystemClock::default().now_ms() + HOUR_MS)).await
+        Self::with_specs(cluster, mix(Flow::Slate).specs(SystemClock::default().now_ms() + HOUR_MS)).await
     }
 
     /// Imports these campaigns into a cluster.
@@ -139,8 +133,8 @@ impl Scored {
                 placements += build_slate(self.channels[0].clone(), request.clone()).await?.placements().count();
                 continue;
             }
-            let (scored, claimed) = self.replies(request).await?;
-            placements += scored.placements.len() + claimed.results.iter().flat_map(|one| &one.placement).count();
+            let (_, claimed) = self.replies(request).await?;
+            placements += claimed.results.iter().flat_map(|one| &one.placement).count();
         }
         ensure!(10 * placements >= 9 * SAMPLE * CLAIMS, "{SAMPLE} requests got only {placements} placements");
         Ok(())

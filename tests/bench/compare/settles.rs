@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{
-    CampaignSpec, Candidate, ImportCampaignsRequest, OutcomeEvent, OutcomeKind, OutcomeResult, OutcomeStatus,
-    ReportRequest, ScoreRequest, campaign_service_client::CampaignServiceClient,
-    outcome_service_client::OutcomeServiceClient, score_service_client::ScoreServiceClient,
+    BuildSlateRequest, CampaignSpec, ImportCampaignsRequest, OutcomeEvent, OutcomeKind, OutcomeResult, OutcomeStatus,
+    ReportRequest, campaign_service_client::CampaignServiceClient, outcome_service_client::OutcomeServiceClient,
+    slate_service_client::SlateServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::load::{CancellationToken, closed_loop};
@@ -23,8 +23,10 @@ use super::{
     turns::{self, TURN},
 };
 
-/// The campaigns in a score request. Each gives one token.
-const CANDIDATES: usize = 400;
+/// The campaigns in a request. Each gives one token.
+const CANDIDATES: usize = 200;
+/// The length of a slate, which they all just miss.
+const SLATE_LENGTH: usize = 300;
 const MARKETS: [&str; 30] = [
     "DE", "US", "GB", "BR", "SE", "FR", "ES", "IT", "NL", "MX", "CA", "AU", "JP", "IN", "ID", "PL", "TR", "AR", "CL",
     "CO", "NO", "DK", "FI", "PH", "BE", "AT", "CH", "IE", "NZ", "PT",
@@ -189,24 +191,26 @@ impl Settled {
         let shared = (tokens.clone(), enough.clone());
         let Shape { campaigns, tracks, markets } = self.shape;
         let fetching = closed_loop(channels.len(), u64::MAX, enough, move |client, number| {
-            let mut client = ScoreServiceClient::new(channels[client].clone());
+            let mut client = SlateServiceClient::new(channels[client].clone());
             let (tokens, enough) = shared.clone();
             let turn = number as usize * CANDIDATES / campaigns;
             let first = number as usize * CANDIDATES % campaigns;
-            let candidate = |i| Candidate { track_id: track(i, turn % tracks), relevance: 1.0 };
-            let mut request = Request::new(ScoreRequest {
+            let organic = (0..SLATE_LENGTH).map(|rank| format!("organic-{rank}"));
+            let promoted = (first..first + CANDIDATES).map(|campaign| track(campaign, turn % tracks));
+            let mut request = Request::new(BuildSlateRequest {
                 listener_id: format!("listener-{number}"),
                 surface: "radio".into(),
                 market: MARKETS[turn % markets].into(),
-                candidates: (first..first + CANDIDATES).map(candidate).collect(),
-                slots: CANDIDATES as u32,
-                ..ScoreRequest::default()
+                track_ids: organic.chain(promoted).collect(),
+                relevances: [vec![1.0; SLATE_LENGTH], vec![0.999; CANDIDATES]].concat(),
+                slate_length: SLATE_LENGTH as u32,
+                ..BuildSlateRequest::default()
             });
             request.set_timeout(DEADLINE);
             async move {
-                let placements = client.score(request).await?.into_inner().placements;
+                let slate = client.build_slate(request).await?.into_inner();
                 let mut tokens = tokens.lock();
-                tokens.extend(placements.into_iter().map(|placement| placement.token));
+                tokens.extend(slate.placements().map(|placement| placement.token.clone()));
                 if tokens.len() >= count {
                     enough.cancel();
                 }

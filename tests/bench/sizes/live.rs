@@ -22,12 +22,12 @@ const WARM_UP_ASKS: usize = 5;
 /// At the highest rate, 99 % of the slates are answered within this time.
 const P99_MAX: Duration = Duration::from_millis(50);
 
-/// The load of `andante bench --flow slots`, without a warm-up.
+/// The load of `andante bench`, without a warm-up.
 pub(crate) fn options(addresses: &[String], campaigns: usize, rate: u32, length: Duration) -> Options {
     Options {
         client: ClientConfig::new(addresses.iter().cloned()),
         connections: 4,
-        mix: Mix { campaigns, ..scores::mix(Flow::Slots) },
+        mix: Mix { campaigns, ..scores::mix(Flow::Slate) },
         rate_per_s: rate.into(),
         p99_max: None,
         length,

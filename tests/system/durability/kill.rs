@@ -1,11 +1,8 @@
-//! `kill -9` in the middle of a replay.
+//! `kill -9` under load.
 
 use andante_testkit::{inject::strace, skip::skip};
 
-use super::{
-    digests, node,
-    replay::{Replay, moments},
-};
+use super::{digests, load, node};
 
 const KILLS: usize = 3;
 /// A starting node is killed when one of its threads reaches its first sync, at the next start its second, and so on.
@@ -15,17 +12,14 @@ const FATAL_SYNCS: [usize; 6] = [1, 2, 3, 4, 6, 9];
 fn a_killed_node_loses_nothing_acknowledged_bills_nothing_twice_and_overspends_nothing() {
     let mut node = node::prepare();
     node.restart(0);
-    let mut replay = Replay::start(&node);
-    let mut small_budgets = node::spend_small_budgets(&node);
-    for moment in moments(KILLS) {
-        replay.until_billed(moment);
+    let load = load::start(&node);
+    for _ in 0..KILLS {
+        load.run_one_phase();
         node.kill(0);
         digests::stored(&node);
         node.restart(0);
     }
-    replay.check_promises(&node);
-    small_budgets.end_outage();
-    small_budgets.finish();
+    load::finish(load);
 
     assert!(node.terminate(0).success());
     let at_the_stop = digests::logged(&node);
@@ -40,8 +34,8 @@ fn a_node_killed_while_it_recovers_loses_nothing_either() {
     }
     let mut node = node::prepare();
     node.restart(0);
-    let mut replay = Replay::start(&node);
-    replay.until_billed(moments(1)[0]);
+    let load = load::start(&node);
+    load.run_one_phase();
     node.kill(0);
     let mut died = 0;
     for sync in FATAL_SYNCS {
@@ -58,5 +52,5 @@ fn a_node_killed_while_it_recovers_loses_nothing_either() {
     assert!(died > 0, "no start reached one of these syncs");
     node.members[0].wrapper.clear();
     node.restart(0);
-    replay.check_promises(&node);
+    load::finish(load);
 }

@@ -7,7 +7,7 @@ use std::{
 
 use andante_testkit::inject::strace;
 
-use super::{disk::Disk, node, power_loss::lose_unsynced_billings, replay::Replay, strace::trace_reports};
+use super::{disk::Disk, load, node, power_loss::lose_unsynced_billings, strace::trace_reports};
 use crate::common::succeed;
 
 #[test]
@@ -24,8 +24,8 @@ fn a_program_without_syncs_fails_the_strace_test_and_the_power_loss_test() {
     let mut node = node::prepare_on(&disk.path());
     node.members[0].binary = program;
     node.restart(0);
-    let mut replay = Replay::start(&node);
-    lose_unsynced_billings(&disk, &mut node, &mut replay);
+    let load = load::start(&node);
+    lose_unsynced_billings(&disk, &mut node, &load);
 }
 
 /// Builds a program that does not sync its log. The build shares the compiled dependencies with the tests, but neither

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use andante_testkit::cluster::Cluster;
 
-use crate::common::{Mode, Workload};
+use crate::common::Mode;
 
 /// The exit code of a node that had to stop because its disk failed.
 pub(super) const FATAL: i32 = 70;
@@ -23,9 +23,4 @@ pub(super) fn prepare_on(disk: &Path) -> Cluster {
     let mut node = prepare();
     node.members[0].data_dir = disk.join("data");
     node
-}
-
-/// Starts a load that spends small budgets. The budgets of a replay never run out, so they cannot show an overspend.
-pub(super) fn spend_small_budgets(node: &Cluster) -> Workload {
-    Workload::start(node, &Mode { workers: 0, ..Mode::counted() })
 }

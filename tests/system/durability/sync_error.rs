@@ -1,4 +1,4 @@
-//! The disk refuses a sync in the middle of a replay.
+//! The disk refuses a sync under load.
 
 use andante_testkit::{
     inject::{Injection, strace},
@@ -6,9 +6,8 @@ use andante_testkit::{
 };
 
 use super::{
-    digests,
+    digests, load,
     node::{self, FATAL},
-    replay::{Replay, moments},
 };
 
 #[test]
@@ -18,13 +17,13 @@ fn a_node_whose_sync_fails_stops_and_has_acknowledged_nothing_that_is_lost() {
     }
     let mut node = node::prepare();
     node.restart(0);
-    let mut replay = Replay::start(&node);
-    replay.until_billed(moments(1)[0]);
+    let load = load::start(&node);
+    load.run_one_phase();
     // The writes succeed, and only the sync reports the error.
     let injection = Injection::attach(node.members[0].pid().expect("the node runs"), "fsync,fdatasync:error=EIO");
     assert_eq!(node.until_ended(0).code(), Some(FATAL));
     drop(injection);
     digests::stored(&node);
     node.restart(0);
-    replay.check_promises(&node);
+    load::finish(load);
 }

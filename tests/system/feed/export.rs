@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, fs};
 use andante_api::v1;
 use andante_client::ClaimOptions;
 use andante_testkit::cluster::until;
-use andante_tools::verify::workload::request_for_slots;
 use serde_json::{Value, json};
 
 use super::duckdb::{DuckDb, FILES, SCHEMA, guide_query};
@@ -32,11 +31,6 @@ pub(super) fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) {
     plays.runtime.block_on(plays.client.report(vec![stream(token)])).expect("the report is answered");
 }
 
-fn stream_a_slot(plays: &Plays) {
-    let score = || plays.runtime.block_on(plays.client.score(request_for_slots(request([0]))));
-    plays.report(&[until("a slot", || score().ok()?.placements.pop()).token]);
-}
-
 #[test]
 fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     let test = "the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide";
@@ -49,7 +43,6 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     exporter.until_it_prints("recording", 1);
     let tokens = plays.bill(10);
     plays.reverse(&tokens[..2]);
-    stream_a_slot(&plays);
     stream_an_offer(&plays, "anna", false);
     stream_an_offer(&plays, "ben", true);
     plays.exits(0, "campaign pause load-1");
@@ -63,8 +56,8 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     });
     exporter.terminate();
 
-    // Two of the slates' plays were reversed, and the slot and the first offer have billed.
-    let paid = tokens.len() - 2 + 2;
+    // Two of the slates' plays were reversed, and the first offer has billed.
+    let paid = tokens.len() - 2 + 1;
     assert_eq!(duckdb.reconcile(&plays), [(earlier + paid) as u64 * PRICE_MICROS, 0]);
 
     let described = |table| {
@@ -133,9 +126,4 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
         *placements.entry(key).or_insert(0) += 1;
     }
     assert_eq!(placements, [((false, false, 0), 2), ((false, true, PRICE_MICROS), paid), ((true, true, 0), 1)].into());
-
-    // Without the files of claims, the guide's substitute still finds the placements of slots.
-    fs::remove_dir_all(plays.path("export/claims")).expect("removes");
-    let sql = format!("{};\n{}", guide_query("No claims."), guide_query("A training table."));
-    assert_eq!(query(&sql).iter().filter(|row| row["placed"] == true).count(), 1);
 }

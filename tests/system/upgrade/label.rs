@@ -1,4 +1,4 @@
-//! A label keeps its credit, its opt-in and its plays while the nodes and `ingest` are upgraded under load.
+//! A label keeps its credit, its opt-in and its plays while the nodes and `ingest` are upgraded.
 
 use std::{
     collections::BTreeMap,
@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::{
-    LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, REFUSED, Release, assert_equal_replicas, level, new_command, unpack,
-    until_raised,
+    LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, REFUSED, Release, assert_equal_replicas, level, new_command,
+    restart_as_this_program, unpack, until_raised,
 };
 use crate::common::{ANDANTE, Killed, Mode, Workload, workload};
 
@@ -125,13 +125,13 @@ fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_5() {
 }
 
 #[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
+#[ignore = "repeats the upgrade from level 5"]
 fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_6() {
     upgrade_with_a_label(LEVEL_6);
 }
 
 #[test]
-#[ignore = "repeats the upgrades from the oldest and the latest level"]
+#[ignore = "repeats the upgrade from level 5"]
 fn credit_an_opt_in_and_a_play_log_carry_on_through_an_upgrade_from_level_7() {
     upgrade_with_a_label(LEVEL_7);
 }
@@ -145,36 +145,24 @@ fn upgrade_with_a_label((released_level, commit): Release) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let test = format!("a label's upgrade from level {released_level}");
     let Some(released) = or_skip(&test, unpack(commit, dir.path())) else { return };
-    let mode = Mode { program: released.clone(), uses_slots: released_level < LEVEL_7.0, ..Mode::counted() };
+    let mode = Mode { program: released.clone(), ..Mode::counted() };
     let mut cluster = mode.start(3);
     cluster.until_status("the released level", |status| status.feature_level == released_level);
     let mut label = Label::new(&cluster, &mode);
-    let mut load = Workload::start(&cluster, &mode);
     let selection =
         |cluster: &Cluster| cluster.json(0, &words("opt-in show --owner north"))["selection"]["etag"].take();
     let selected = selection(&cluster);
 
     let mut reader = ingest(&released, &cluster);
-    for node in 0..3 {
-        assert_eq!(level(&cluster, node), released_level);
+    if released_level == LEVEL_8.0 {
+        reader = upgrade_node_by_node(&mut cluster, &mode, &mut label, reader);
+    } else {
         label.play();
-        assert!(cluster.terminate(node).success());
-        label.play();
-        cluster.members[node].binary = ANDANTE.into();
-        cluster.restart(node);
-        cluster.until_healthy();
-        load.run_one_phase();
-        load.end_period(&format!("while node {node} was upgraded"));
         label.until_billed();
-        for asked in 0..3 {
-            assert_eq!(book(&cluster, asked, "30.01"), Some(REFUSED), "node {asked} keeps the credit limit");
-        }
-        if node == 1 {
-            // The new program continues the released one's progress, while the cluster still has the old level.
-            stop(reader);
-            label.play();
-            reader = ingest(Path::new(ANDANTE), &cluster);
-        }
+        stop(reader);
+        label.play();
+        restart_as_this_program(&mut cluster);
+        reader = ingest(Path::new(ANDANTE), &cluster);
     }
     until_raised(&cluster);
     label.play();
@@ -188,6 +176,33 @@ fn upgrade_with_a_label((released_level, commit): Release) {
     assert_eq!(account["owner"]["paid_micros"], 20_000_000, "{account}");
     assert_eq!(account["usage"]["free_credit_micros"], 30_000_000, "{account}");
     assert_eq!([book(&cluster, 0, "30.01"), book(&cluster, 0, "30.00")], [Some(REFUSED), Some(0)]);
-    load.finish();
     assert_equal_replicas(&mut cluster);
+}
+
+/// Upgrades the nodes under load, and `ingest` in between. Returns the new `ingest`.
+fn upgrade_node_by_node(cluster: &mut Cluster, mode: &Mode, label: &mut Label, mut reader: Killed) -> Killed {
+    let mut load = Workload::start(cluster, mode);
+    for node in 0..3 {
+        assert_eq!(level(cluster, node), LEVEL_8.0);
+        label.play();
+        assert!(cluster.terminate(node).success());
+        label.play();
+        cluster.members[node].binary = ANDANTE.into();
+        cluster.restart(node);
+        cluster.until_healthy();
+        load.run_one_phase();
+        load.end_period(&format!("while node {node} was upgraded"));
+        label.until_billed();
+        for asked in 0..3 {
+            assert_eq!(book(cluster, asked, "30.01"), Some(REFUSED), "node {asked} keeps the credit limit");
+        }
+        if node == 1 {
+            // The new program continues the released one's progress, while the cluster still has the old level.
+            stop(reader);
+            label.play();
+            reader = ingest(Path::new(ANDANTE), cluster);
+        }
+    }
+    load.finish();
+    reader
 }

@@ -27,7 +27,7 @@ impl Pair {
         follower.shard.leader_answered(u64::MAX / 2, 0);
         follower.shard.follow_log(0);
         let mut pair = Self { leader, follower, now_ms: 1_000 };
-        assert_eq!(pair.bid(Intent::Offers), Ok(()));
+        assert_eq!(pair.bid(), Ok(()));
         assert_eq!(pair.run(TICK_MS).len(), 1);
         pair
     }
@@ -40,12 +40,12 @@ impl Pair {
         Moment { now_ms: self.now_ms, monotonic_ms: self.now_ms }
     }
 
-    fn query(&self, intent: Intent) -> ScoreQuery<'static> {
-        ScoreQuery { now_ms: self.now_ms, intent, ..query(self.now_ms) }
+    fn query(&self) -> ScoreQuery<'static> {
+        ScoreQuery { now_ms: self.now_ms, ..query(self.now_ms) }
     }
 
-    fn bid(&self, intent: Intent) -> Result<(), DecisionReason> {
-        self.follower.bid(&self.query(intent), track_key("track"), 1.0).map(drop)
+    fn bid(&self) -> Result<(), DecisionReason> {
+        self.follower.bid(&self.query(), track_key("track"), 1.0)
     }
 
     fn answer(&self, report: TrafficUpdate) -> LeaderAnswer {
@@ -72,7 +72,7 @@ impl Pair {
     /// The reports in this many seconds with one opportunity each.
     fn reports_in(&mut self, seconds: u64) -> usize {
         let second = |_| {
-            let _ = self.bid(Intent::Offers);
+            let _ = self.bid();
             self.run(1_000).len()
         };
         (0..seconds).map(second).sum()
@@ -81,7 +81,7 @@ impl Pair {
 
 #[test]
 fn a_refused_cell_stops_asking_until_the_refusal_is_lifted() {
-    assert!(Pair::new(&Guidance::default()).reports_in(100) >= 100, "a leader of level 4 refuses no cell");
+    assert!(Pair::new(&Guidance::default()).reports_in(100) >= 100, "a cell that is not refused keeps asking");
     let mut pair = Pair::refused();
     assert_eq!(pair.reports_in(100), 2);
     assert!(!pair.leader.inbox().has_request_for_allowance());
@@ -94,9 +94,9 @@ fn a_refused_cell_stops_asking_until_the_refusal_is_lifted() {
 #[test]
 fn a_request_for_an_allowance_goes_at_once_only_after_a_winner_has_found_no_token() {
     let mut pair = Pair::new(&Guidance { quiet_ms: QUIET_MS, ..Guidance::default() });
-    assert_eq!(pair.bid(Intent::Offers), Ok(()));
+    assert_eq!(pair.bid(), Ok(()));
     assert_eq!(pair.run(3 * TICK_MS).len(), 0);
-    assert_eq!(pair.follower.take(&pair.query(Intent::Slots)), Err(TakeRefused::AtLeader));
+    assert_eq!(pair.follower.take(&pair.query()), Err(TakeRefused::NoAllowance));
     let reports = pair.run(TICK_MS);
     assert!(reports.len() == 1 && reports[0].runs_out, "{reports:?}");
     assert_eq!(pair.run(2 * TICK_MS).len(), 1, "it fetches the allowance as soon as it can be there");
@@ -105,7 +105,7 @@ fn a_request_for_an_allowance_goes_at_once_only_after_a_winner_has_found_no_toke
 #[test]
 fn much_traffic_and_an_edit_end_the_quiet() {
     let mut pair = Pair::refused();
-    (1..QUIET_OPPORTUNITIES).for_each(|_| assert_eq!(pair.bid(Intent::Offers), Ok(())));
+    (1..QUIET_OPPORTUNITIES).for_each(|_| assert_eq!(pair.bid(), Ok(())));
     assert_eq!((pair.run(2_000).len(), pair.reports_in(1)), (0, 1));
 
     assert_eq!(pair.reports_in(2), 0);
@@ -129,16 +129,16 @@ fn an_old_answer_without_tokens_does_not_silence_a_cell() {
     pair.leader.tokens().seal();
     assert_eq!(pair.reports_in(50), 1);
     assert!(pair.leader.take_waiting_claim(), "the leader gets tokens for the refused node");
-    assert_eq!(pair.bid(Intent::Slots), Ok(()), "money is free");
-    assert_eq!(pair.follower.take(&pair.query(Intent::Slots)), Err(TakeRefused::AtLeader));
+    assert_eq!(pair.bid(), Ok(()), "money is free");
+    assert_eq!(pair.follower.take(&pair.query()), Err(TakeRefused::NoAllowance));
 
     // The leader gets the campaign's last tokens.
     pair.follower.funds().set_nothing_free(true);
     pair.leader.funds().set_nothing_free(true);
     pair.leader.tokens().install(Block::with_tokens(1).numbered(2));
-    assert_eq!(pair.bid(Intent::Slots), Err(DecisionReason::BudgetReserved));
+    assert_eq!(pair.bid(), Err(DecisionReason::BudgetReserved));
     assert_eq!(pair.run(1_000).len(), 1);
-    assert_eq!(pair.bid(Intent::Slots), Ok(()));
+    assert_eq!(pair.bid(), Ok(()));
 }
 
 #[test]
@@ -147,21 +147,21 @@ fn a_cell_that_has_used_up_its_credit_asks_for_more() {
     let throttle = Throttle { at_ms: 0, credit: 0.5, credit_per_ms: 0.0 };
     pair.follower.publish_weights(Weights { throttle, ..pair.follower.view().weights });
     pair.follower.traffic().offered();
-    assert_eq!(pair.bid(Intent::Offers), Err(DecisionReason::Pacing));
+    assert_eq!(pair.bid(), Err(DecisionReason::Pacing));
     assert_eq!(pair.run(1_000).len(), 1);
-    assert_eq!(pair.bid(Intent::Offers), Ok(()));
+    assert_eq!(pair.bid(), Ok(()));
 }
 
 #[test]
 fn a_quiet_holder_reports_a_take_within_a_second_and_stops_if_the_actor_has_failed() {
     let mut pair = Pair::new(&Guidance { quiet_ms: QUIET_MS, ..Guidance::default() });
-    let granted = Granted { number: 1, n: 1_000, price_micros: 1, hold_ms: 10, issue_until_ms: u64::MAX / 2 };
+    let granted = Granted { number: 1, n: 1_000, price_micros: 5, hold_ms: 10, issue_until_ms: u64::MAX / 2 };
     pair.follower.tokens().install(Block::granted(Holder { cell_epoch: 1, ..NODE }, granted));
     assert_eq!((pair.run(1_000).len(), pair.reports_in(10)), (1, 0));
     pair.leader.tokens().end(1, HolderState::Failed);
-    assert!(pair.follower.take(&pair.query(Intent::Slots)).is_ok());
+    assert!(pair.follower.take(&pair.query()).is_ok());
     assert!(!pair.run(CALL_EVERY_MS).is_empty());
-    assert!(pair.follower.take(&pair.query(Intent::Slots)).is_err());
+    assert!(pair.follower.take(&pair.query()).is_err());
     assert!(pair.reports_in(3) >= 3, "it must hear of the restart");
 }
 
@@ -180,7 +180,7 @@ fn only_a_cell_that_relies_on_the_leader_lets_a_call_for_tokens_carry_its_report
     pair.follower.follower().apply_carried(&report, Some(pair.answer(report)));
     assert_eq!((pair.follower.view().weights, pair.reports_in(49)), (pair.leader.view().weights, 0));
 
-    // A leader of level 4 has taken over, and ignores the report.
+    // The call fails, so the report gets no answer.
     let report = carried(&pair).expect("it is still refused");
     pair.follower.follower().apply_carried(&report, None);
     pair.now_ms += TICK_MS;
@@ -191,13 +191,12 @@ fn only_a_cell_that_relies_on_the_leader_lets_a_call_for_tokens_carry_its_report
 fn the_leader_gives_other_nodes_only_the_tokens_that_the_plan_allows() {
     let leader = cell(0);
     leader.tokens().begin(1);
-    let granted = Granted { number: 1, n: 9, price_micros: 1, hold_ms: 10, issue_until_ms: 9_000 };
+    let granted = Granted { number: 1, n: 9, price_micros: 5, hold_ms: 10, issue_until_ms: 9_000 };
     leader.tokens().install(Block::granted(Holder { cell_epoch: 1, ..Holder::default() }, granted));
     let token_throttle = Throttle { at_ms: 0, credit: 0.5, credit_per_ms: 0.001 };
     leader.inbox().publish_guidance(&Guidance { token_throttle, ..Guidance::default() });
-    let claim = |now_ms, revision| {
-        leader.claim_for_peer(&ScoreQuery { now_ms, intent: Intent::Offers, ..query(0) }, revision, || true).map(drop)
-    };
+    let claim =
+        |now_ms, revision| leader.claim_for_peer(&ScoreQuery { now_ms, ..query(0) }, revision, || true).map(drop);
     let ahead = Err(ClaimRefused::Final(ClaimStatus::NoBudget));
     assert_eq!([0, 0, 1_000, 1_000].map(|now_ms| claim(now_ms, 1)), [Ok(()), ahead, Ok(()), ahead]);
     assert_eq!(claim(1_000, 0), Err(ClaimRefused::Final(ClaimStatus::CampaignChanged)));

@@ -35,7 +35,7 @@ fn the_replay_picks_the_same_tracks_as_the_contest_in_both_rounds() {
             room: room as u32,
             ..SampledSlate::default()
         };
-        let mut slate = Slate::new(0, true, &sampled, |track| holders[track as usize].clone());
+        let mut slate = Slate::new(0, &sampled, |track| holders[track as usize].clone());
         slate.outside = values[length..].to_vec();
         let mut offers = [Vec::new(), Vec::new()];
         for (outside, bidders) in (0..).zip(&holders[length..]) {

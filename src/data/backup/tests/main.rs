@@ -166,8 +166,8 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
     };
     let refused = client.finish_restore(&finish).await.unwrap_err().to_string();
     assert!(refused.contains("0 campaigns with the digest"), "{refused}");
-    let answer = node.score().score(request(&quiet(0), 1)).await.expect("answers").into_inner();
-    assert_eq!(answer.placements, []);
+    let answer = node.score().score(request(&quiet(0))).await.expect("answers").into_inner();
+    assert_eq!(answer.offers, []);
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,19 +6,15 @@ use std::{
     task::{Context, Poll},
 };
 
-use andante_api::{
-    reason,
-    v1::{
-        self,
-        backup_service_client::BackupServiceClient,
-        backup_service_server::{BackupService, BackupServiceServer},
-    },
+use andante_api::v1::{
+    self,
+    backup_service_server::{BackupService, BackupServiceServer},
 };
 use andante_backup::{self as backup, BackupError};
 use andante_base::feature::FEATURE_LEVEL;
 use andante_campaign::backup::LedgersDigest;
-use andante_testkit::served::{Served, channel_to, endpoint, why};
-use andante_virtual_time::{PipeListener, Pipes};
+use andante_testkit::served::Served;
+use andante_virtual_time::PipeListener;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::{
     Request, Response, Status,

@@ -55,7 +55,9 @@ pub fn all(facts: &Facts) -> Vec<DeliveryCheck> {
         checks.extend(of_candidates(facts, &diagnosis));
         checks.extend(of_placements(facts, &diagnosis));
     }
-    let mut conditions: Vec<_> = (1..).map_while(|number| Condition::try_from(number).ok()).collect();
+    // The numbers have gaps where conditions were deleted.
+    let numbers = 1..=i32::from(u8::MAX);
+    let mut conditions: Vec<_> = numbers.filter_map(|number| Condition::try_from(number).ok()).collect();
     conditions.sort_by_key(|condition| match condition {
         Condition::ListenerCost | Condition::WithinReach => Condition::TrackQuality,
         other => *other,

@@ -1,7 +1,7 @@
 //! Plans against a real book and an independent model.
 
 use andante_api::v1::SelectionAction::{self, Add, Remove, Replace};
-use andante_base::{feature, wire_spec};
+use andante_base::wire_spec;
 use andante_campaign::{
     book::{Book, carriers::owner_key},
     limits::{CARRIER_TRACKS_MAX, MICROS_MAX},

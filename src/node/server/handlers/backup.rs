@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use andante_api::v1;
-use andante_base::{
-    backup_records::{self},
-    rpc::Method,
-};
+use andante_base::{backup_records, rpc::Method};
 use andante_campaign::backup::LedgersDigest;
 use andante_cluster::{ShardId, directory::Directory};
 use andante_macros::grpc_service;

@@ -209,7 +209,7 @@ impl Node {
     /// Whether the cluster's level is too low, and no other node keeps it from rising.
     fn is_upgrading_alone(&self) -> bool {
         let directory = self.host.directory().borrow().clone();
-        self.router.feature_level() < PREVIOUS_RELEASE
+        self.router.feature_level() < PREVIOUS_RELEASE.min(self.host.supported_level())
             && directory.members().count() == 1
             && withheld_level(&directory).is_none()
     }

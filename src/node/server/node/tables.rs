@@ -1,6 +1,6 @@
 //! Measures how full the tables are that refuse new entries at their limit.
 //!
-//! A new table either evicts, or gets a row here and a remedy under `AndanteTableFills` in `deploy/alerts.md`.
+//! A new table either evicts, or gets a row here and a remedy under "A size limit is near" in the page on troubleshooting.
 
 use andante_api::v1::Remark;
 use andante_base::{access::Access, blocked, finding::Kind, surface_list};
@@ -55,7 +55,7 @@ pub(super) fn fills(
 pub(super) fn findings(fills: &[(&'static str, f64)]) -> Vec<Remark> {
     let finding = |(table, _): &(&str, f64)| {
         let text = format!(
-            "the table `{table}` is more than {:.0} % full, and takes no new entries at its limit. The page on alerts has \
+            "the table `{table}` is more than {:.0} % full, and takes no new entries at its limit. The page on troubleshooting has \
              its remedy",
             100.0 * NEARLY_FULL
         );
