@@ -87,7 +87,7 @@ pub struct Accounting {
 pub struct Load {
     /// Client processes.
     pub clients: u32,
-    /// The cluster keeps its default limits and has labels with terms, and most score requests state a slate length.
+    /// The cluster has the default limits, a register, and labels with terms.
     #[serde(default)]
     pub recommended: bool,
     /// Permanent campaigns, which exist during the whole run.
@@ -102,9 +102,9 @@ pub struct Load {
     /// Clients shorten `pause_ms` while the run has billed too little to count.
     #[serde(default)]
     pub catches_up: bool,
-    /// Placements requested at once, as slots or as the quotes of one claim.
-    pub slots: u32,
-    /// Share of score requests that ask for offers. The others ask for finished slates, or without a slate length for slots.
+    /// The most offers that a ranker claims at once. Slates are long enough for that many placements.
+    pub quotes_per_claim: u32,
+    /// Share of score requests that ask for offers. The others ask for finished slates.
     #[serde(default)]
     pub offers: f64,
     /// Deliveries that a campaign's budget pays for; few exhaust it.

@@ -19,7 +19,7 @@ use super::{
     seeds::Seeds,
 };
 use crate::real::{
-    self, Flow, Setup, machine,
+    self, Setup, machine,
     schedule::{Kind, Layout},
     verdict::Verdict,
 };
@@ -46,9 +46,6 @@ pub(super) struct Args {
     /// Inject only these kinds of faults, separated by commas.
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     faults: Vec<Kind>,
-    /// Use this flow in every run. Otherwise each fourth seed has the older one.
-    #[arg(long)]
-    flow: Option<Flow>,
     /// Every request must succeed from this many seconds after a fault began or ended.
     #[arg(long, value_name = "S", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=60))]
     settle_s: u64,
@@ -75,13 +72,12 @@ pub(super) struct Args {
 impl Args {
     /// The arguments that repeat the run of one seed.
     fn of_seed(&self, seed: u64) -> Vec<String> {
-        let Self { program, seconds, settle_s, deadline_s, faults, flow, mutant, nodes, upgrade_from, .. } = self;
+        let Self { program, seconds, settle_s, deadline_s, faults, mutant, nodes, upgrade_from, .. } = self;
         let numbers =
             format!("--seeds {seed}..{} --seconds {seconds} --settle-s {settle_s} --deadline-s {deadline_s}", seed + 1);
         let mut words: Vec<String> = vec!["real".into(), "--program".into(), program.display().to_string()];
         words.extend(numbers.split(' ').map(Into::into));
         words.extend(faults.iter().map(|kind| format!("--faults={kind}")));
-        words.extend(flow.iter().map(|flow| format!("--flow={flow}")));
         words.extend(nodes.iter().map(|nodes| format!("--nodes={nodes}")));
         words.extend(upgrade_from.iter().map(|file| format!("--upgrade-from={}", file.display())));
         words.extend(mutant.iter().map(|id| format!("--mutant={id}")));
@@ -153,7 +149,6 @@ async fn play_here(args: &Args, isolated: bool) -> anyhow::Result<Verdict> {
         seed,
         layout: args.nodes.map_or(Layout::of(seed), |nodes| Layout { nodes: nodes.into(), replicas: 3 }),
         upgrade_from: args.upgrade_from.as_ref().map(std::path::absolute).transpose()?,
-        flow: args.flow.unwrap_or(Flow::of(seed)),
         program: std::path::absolute(&args.program)?,
         mutant: args.mutant.clone(),
         kinds: if args.faults.is_empty() { Kind::value_variants().to_vec() } else { args.faults.clone() },
@@ -199,14 +194,12 @@ async fn play_apart(args: &Args, seed: u64, isolated: bool) -> anyhow::Result<Ru
 }
 
 fn describe(summary: &Summary) -> String {
-    let mut rows =
-        table(["seed", "flow", "nodes", "replicas", "faults", "requests", "failed", "billed", "moves", "result"]);
+    let mut rows = table(["seed", "nodes", "replicas", "faults", "requests", "failed", "billed", "moves", "result"]);
     let mut notes = String::new();
     for Run { verdict, timeline, command } in &summary.runs {
         let periods = || verdict.periods.iter();
         rows.add_row([
             verdict.seed.to_string(),
-            verdict.flow.to_string(),
             verdict.layout.nodes.to_string(),
             verdict.layout.replicas.to_string(),
             periods().map(|period| period.kinds.len()).sum::<usize>().to_string(),
@@ -218,7 +211,7 @@ fn describe(summary: &Summary) -> String {
         ]);
         // Writing to a string cannot fail.
         let _ = write!(notes, "\nseed {}: {}\n  repeat it with: {command}", verdict.seed, timeline.display());
-        notes.extend(verdict.played.iter().map(|played| format!("\n  played: {played}")));
+        let _ = write!(notes, "\n  played: {}", verdict.played);
         notes.extend(verdict.broken.iter().map(|sentence| format!("\n  {sentence}")));
     }
     let left_out = summary.runs.first().map(|run| run.verdict.left_out.join("\n")).unwrap_or_default();

@@ -128,7 +128,7 @@ mod tests {
             campaigns: 5,
             hold_ms: 10_000,
             pause_ms: 50,
-            slots: 2,
+            quotes_per_claim: 2,
             deliveries: 1_000,
             hot: 0.1,
             duplicated: 0.1,

@@ -11,8 +11,7 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
     let plan = &report.plan;
     let load = &plan.load;
     let serve_only = if plan.serve_only { ", and a serve-only node" } else { "" };
-    let set_up =
-        if load.recommended { "with the default limits and slates" } else { "without limits or slate lengths" };
+    let set_up = if load.recommended { "with a register and terms" } else { "without a register or terms" };
     let mut lines = vec![
         format!("cluster    {} with {}{serve_only}", counted(plan.nodes, "node"), counted(plan.shards, "shard")),
         format!(

@@ -11,14 +11,14 @@ use crate::linearizability::Operation;
 
 /// A request that a client sends, or the reply that it receives. Times are true, simulated milliseconds.
 pub enum ClientEvent<'a> {
-    /// A score request has ended.
+    /// A request for offers was answered.
     Scored {
         /// Position of the node that received the request.
         node: usize,
         /// The request.
         request: &'a v1::ScoreRequest,
-        /// The reply, or `None` after an error.
-        reply: Option<&'a v1::ScoreResponse>,
+        /// The reply.
+        reply: &'a v1::ScoreResponse,
         /// When the client sent the request.
         called_ms: u64,
         /// When the client received the reply.
@@ -31,15 +31,24 @@ pub enum ClientEvent<'a> {
         /// The request.
         request: &'a v1::BuildSlateRequest,
     },
-    /// A finished slate has arrived. The witness has just seen the call as a score request with slots.
+    /// A finished slate has arrived.
     Built(Built<'a>),
+    /// A request for a finished slate has failed. Its node may have issued tokens nevertheless.
+    BuildFailed {
+        /// The request.
+        request: &'a v1::BuildSlateRequest,
+        /// When the client sent the request.
+        called_ms: u64,
+        /// When the client received the error.
+        returned_ms: u64,
+    },
     /// The second slate of a pair has arrived.
     Compared(Compared<'a>),
     /// A claim has ended.
     Claimed(Claimed<'a>),
-    /// The score reply or claim reply that has just arrived has this placement.
+    /// The slate or the claim reply that has just arrived has this placement.
     Placed(Placed<'a>),
-    /// A score request or a claim was not answered by its deadline.
+    /// A request for a slate, for offers or for a claim was not answered by its deadline.
     Unanswered {
         /// Position of the client.
         client: usize,
@@ -146,7 +155,7 @@ impl Claimed<'_> {
     }
 }
 
-/// A placement that a client has received, for a slot or for a quote. Times are true, simulated milliseconds.
+/// A placement that a client has received, in a slate or for a quote. Times are true, simulated milliseconds.
 pub struct Placed<'a> {
     /// The listener.
     pub listener_id: &'a str,
@@ -154,7 +163,7 @@ pub struct Placed<'a> {
     pub call: u64,
     /// The placement.
     pub placement: &'a v1::Placement,
-    /// Whether the request set its own hold time.
+    /// Whether a claim set its own hold time.
     pub has_own_hold: bool,
     /// When the client sent the request.
     pub called_ms: u64,

@@ -6,6 +6,7 @@ use andante_api::v1;
 pub const RETURNING_SURFACE: &str = "returning";
 
 /// A call for a finished slate that was answered.
+#[derive(Clone, Copy)]
 pub struct Built<'a> {
     /// Position of the node that received the request.
     pub node: usize,
@@ -15,6 +16,8 @@ pub struct Built<'a> {
     pub reply: &'a v1::BuildSlateResponse,
     /// When the client sent the request, in true, simulated milliseconds.
     pub called_ms: u64,
+    /// When the client received the reply.
+    pub returned_ms: u64,
 }
 
 impl Built<'_> {

@@ -91,8 +91,9 @@ impl Claims {
     /// Checks that an offer is for a candidate, and that it has the price of a version of its campaign.
     fn check_offer(&self, request: &v1::ScoreRequest, offer: &v1::Offer) -> Result<QuoteId, String> {
         let v1::Offer { track_id, campaign, price_micros, .. } = offer;
-        let is_candidate = tracks(request).nth(offer.candidate as usize) == Some(track_id);
-        if !request.offers || !is_candidate {
+        let is_candidate =
+            tracks(&request.candidates, &request.track_ids).nth(offer.candidate as usize) == Some(track_id);
+        if !is_candidate {
             return Err(format!("{campaign} made an offer for {track_id}, which the request did not ask for"));
         }
         let id = QuoteId::read(&offer.quote).filter(|id| id.campaign == campaign_key(campaign));
@@ -278,9 +279,9 @@ impl Oracle for Claims {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match *event {
-            ClientEvent::Scored { node, request, reply: Some(reply), called_ms, returned_ms } => {
+            ClientEvent::Scored { node, request, reply, called_ms, returned_ms } => {
                 // The oracle `slates` checks the protections.
-                for offer in reply.offers.iter().filter(|offer| !offer.protects || request.slate_length == 0) {
+                for offer in reply.offers.iter().filter(|offer| !offer.protects) {
                     let id = self.check_offer(request, offer)?;
                     let offered = Offered { offer: offer.clone(), id, node, called_ms, returned_ms, is_placed: false };
                     self.offers.insert(offer.quote.clone(), offered);

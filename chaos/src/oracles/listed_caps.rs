@@ -74,12 +74,11 @@ impl ListedCaps {
     }
 
     fn scored(request: &v1::ScoreRequest, reply: &v1::ScoreResponse, called_ms: u64) -> Found {
-        let placed = check_marks(reply.used_history, reply.placements.iter())?;
         if !reply.used_history {
             return Ok(());
         }
         let offered = reply.offers.iter().filter(|offer| offer.campaign == ALBUM && !offer.protects).count();
-        check_room(request.history.as_ref(), called_ms, placed + offered)
+        check_room(request.history.as_ref(), called_ms, offered)
     }
 
     /// Only its tokens tell whether a claim has used the history. Clients list no quote twice in a claim with one.
@@ -110,9 +109,7 @@ impl Oracle for ListedCaps {
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
             ClientEvent::Built(built) => self.built(built),
-            ClientEvent::Scored { request, reply: Some(reply), called_ms, .. } => {
-                Self::scored(request, reply, *called_ms)
-            }
+            ClientEvent::Scored { request, reply, called_ms, .. } => Self::scored(request, reply, *called_ms),
             ClientEvent::Claimed(claimed) => self.claimed(claimed),
             _ => Ok(()),
         }
@@ -138,7 +135,7 @@ mod tests {
         let request = &v1::BuildSlateRequest { history, ..Default::default() };
         let held_out = marks.iter().map(placement).collect();
         let reply = &v1::BuildSlateResponse { held_out, used_history: true, ..Default::default() };
-        ListedCaps::new(Arc::default()).built(&Built { node: 0, request, reply, called_ms: 0 }).is_ok()
+        ListedCaps::new(Arc::default()).built(&Built { node: 0, request, reply, called_ms: 0, returned_ms: 0 }).is_ok()
     }
 
     #[test]

@@ -60,9 +60,9 @@ use crate::{
 pub type Found = Result<(), String>;
 
 /// The tracks of a request's candidates, in whichever form the request has them.
-fn tracks(request: &v1::ScoreRequest) -> impl Iterator<Item = &str> {
-    let listed = request.candidates.iter().map(|candidate| &candidate.track_id);
-    listed.chain(&request.track_ids).map(String::as_str)
+fn tracks<'a>(candidates: &'a [v1::Candidate], track_ids: &'a [String]) -> impl Iterator<Item = &'a str> {
+    let listed = candidates.iter().map(|candidate| &candidate.track_id);
+    listed.chain(track_ids).map(String::as_str)
 }
 
 /// Whether an event states a play that is long enough to bill. All campaigns pay for streams, and clients report only

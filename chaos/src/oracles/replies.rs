@@ -1,5 +1,5 @@
-//! Invariants 3 and 5: replies are honest. A score reply names each shard that could not answer. A token that is
-//! reported in time settles.
+//! Invariants 3 and 5: replies are honest. A reply with a slate or with offers names each shard that could not answer.
+//! A token that is reported in time settles.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,7 @@ use andante_cluster::ShardId;
 use super::{Found, Oracle, tracks};
 use crate::{
     clock::epoch_ms,
-    events::{ClientEvent, TokenId},
+    events::{Built, ClientEvent, TokenId},
     markers::Markers,
     plan::Plan,
     workloads::campaigns,
@@ -66,14 +66,14 @@ impl Replies {
         }
     }
 
-    fn coverage(
+    fn coverage<'a>(
         &mut self,
-        request: &v1::ScoreRequest,
-        reply: &v1::ScoreResponse,
+        tracks: impl Iterator<Item = &'a str>,
+        coverage: Option<&v1::Coverage>,
         called_ms: u64,
         returned_ms: u64,
     ) -> Found {
-        let coverage = reply.coverage.clone().unwrap_or_default();
+        let coverage = coverage.cloned().unwrap_or_default();
         if !coverage.missing.is_empty() {
             self.markers.hit("shard-missing-told");
         }
@@ -83,15 +83,7 @@ impl Replies {
         if coverage.shards_answered as usize + coverage.missing.len() != coverage.shards_asked as usize {
             return Err(format!("a reply's coverage does not add up: {coverage:?}"));
         }
-        for placement in &reply.placements {
-            if !tracks(request).any(|track| track == placement.track_id) {
-                return Err(format!("{} was placed, but is not a candidate of the request", placement.track_id));
-            }
-        }
-        if reply.placements.len() > request.slots as usize {
-            return Err(format!("{} placements for {} slots", reply.placements.len(), request.slots));
-        }
-        let concerned = self.concerned(request, &coverage, called_ms);
+        let concerned = self.concerned(tracks, &coverage, called_ms);
         if (coverage.shards_asked as usize) < concerned.len() {
             return Err(format!("a reply must cover the shards {concerned:?}, but its coverage is {coverage:?}"));
         }
@@ -107,7 +99,12 @@ impl Replies {
 
     /// The shards that a request must have reached: those of campaigns that all nodes know, or all shards if the
     /// router queried all.
-    fn concerned(&mut self, request: &v1::ScoreRequest, coverage: &v1::Coverage, called_ms: u64) -> BTreeSet<u32> {
+    fn concerned<'a>(
+        &mut self,
+        tracks: impl Iterator<Item = &'a str>,
+        coverage: &v1::Coverage,
+        called_ms: u64,
+    ) -> BTreeSet<u32> {
         if !self.is_restoring {
             self.begun_ms.get_or_insert(called_ms);
         }
@@ -117,7 +114,7 @@ impl Replies {
         if self.begun_ms.is_none_or(|begun_ms| called_ms < begun_ms + KNOWN_MS) {
             return BTreeSet::new();
         }
-        let campaigns = tracks(request).filter_map(campaigns::of_track).filter(|name| campaigns::is_permanent(name));
+        let campaigns = tracks.filter_map(campaigns::of_track).filter(|name| campaigns::is_permanent(name));
         campaigns.map(|name| campaigns::shard_of(name, self.shards)).collect()
     }
 
@@ -162,16 +159,21 @@ impl Oracle for Replies {
     }
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
-        match event {
-            ClientEvent::Scored { request, reply: Some(reply), called_ms, returned_ms, .. } => {
-                self.coverage(request, reply, *called_ms, *returned_ms)
+        match *event {
+            ClientEvent::Scored { request, reply, called_ms, returned_ms, .. } => {
+                let tracks = tracks(&request.candidates, &request.track_ids);
+                self.coverage(tracks, reply.coverage.as_ref(), called_ms, returned_ms)
             }
-            ClientEvent::Placed(placed) => {
+            ClientEvent::Built(Built { request, reply, called_ms, returned_ms, .. }) => {
+                let tracks = tracks(&request.candidates, &request.track_ids);
+                self.coverage(tracks, reply.coverage.as_ref(), called_ms, returned_ms)
+            }
+            ClientEvent::Placed(ref placed) => {
                 let expiry = (placed.called_ms, placed.placement.expires_ms);
                 self.expiries.extend(placed.token().map(|token| (token, expiry)));
                 Ok(())
             }
-            ClientEvent::Reported { event, result, returned_ms, .. } => self.in_time(event, *result, *returned_ms),
+            ClientEvent::Reported { event, result, returned_ms, .. } => self.in_time(event, result, returned_ms),
             _ => Ok(()),
         }
     }

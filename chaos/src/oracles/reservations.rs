@@ -1,4 +1,4 @@
-//! A refused claim reserves nothing, unless its status is UNAVAILABLE. Neither does an offer.
+//! An offer reserves nothing. Neither does a refusal in a claim or in a slate, unless its status is UNAVAILABLE.
 //!
 //! An allowance issues its tokens in the order of their sequence numbers, so a gap among the tokens that clients have
 //! received shows a token that was issued and lost. Each lost token needs a call at that time that may have lost it.
@@ -16,7 +16,7 @@ use andante_campaign::{book::Effect, proto};
 
 use super::{Found, Oracle, tracks};
 use crate::{
-    events::{AllowanceId, Applied, Claimed, ClientEvent, QuoteId, TokenId},
+    events::{AllowanceId, Applied, Built, Claimed, ClientEvent, QuoteId, TokenId},
     markers::Markers,
     world::World,
 };
@@ -68,17 +68,24 @@ impl Reservations {
         self.disturbed_s.range(seconds).next().is_none()
     }
 
-    /// A request for slots may lose a token of each campaign that wanted a slot and got none, because the reply does
-    /// not say whether the leader's answer was lost.
-    fn scored(&mut self, request: &v1::ScoreRequest, reply: Option<&v1::ScoreResponse>, span: &Span) {
-        let is_unplaced = |track: &&str| {
-            reply.is_none_or(|reply| {
-                reply.scores.iter().any(|score| score.track_id == *track && score.score > 0.0)
-                    && reply.placements.iter().all(|placement| placement.track_id != *track)
-            })
-        };
-        for key in tracks(request).filter(is_unplaced).filter_map(|track| self.keys.get(track)) {
-            self.losses.entry(*key).or_default().push(span.clone());
+    /// Records that a call may have lost a token of the campaign that has this track.
+    fn may_have_lost(&mut self, track: &str, span: Span) {
+        if let Some(key) = self.keys.get(track) {
+            self.losses.entry(*key).or_default().push(span);
+        }
+    }
+
+    /// If a winner is refused as UNAVAILABLE, its leader may have issued a token whose answer was lost.
+    fn built(&mut self, built: &Built<'_>) {
+        let mut unavailable = BTreeSet::new();
+        for refused in &built.reply.refused {
+            let is_placed = built.placements().any(|placement| placement.track_id == refused.track_id);
+            if refused.status() == ClaimStatus::Unavailable && !is_placed {
+                unavailable.insert(&refused.track_id);
+            }
+        }
+        for track in unavailable {
+            self.may_have_lost(track, built.called_ms..=built.returned_ms);
         }
     }
 
@@ -159,8 +166,11 @@ impl Oracle for Reservations {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
-            ClientEvent::Scored { request, reply, called_ms, returned_ms, .. } if request.slots > 0 => {
-                self.scored(request, *reply, &(*called_ms..=*returned_ms));
+            ClientEvent::Built(built) => self.built(built),
+            ClientEvent::BuildFailed { request, called_ms, returned_ms } => {
+                for track in tracks(&request.candidates, &request.track_ids) {
+                    self.may_have_lost(track, *called_ms..=*returned_ms);
+                }
             }
             ClientEvent::Claimed(claimed) => self.claimed(claimed),
             ClientEvent::Placed(placed) => {
@@ -231,6 +241,25 @@ mod tests {
         assert!(oracle.clients_finished().is_err());
         oracle.released.insert(token(1));
         assert_eq!(oracle.clients_finished(), Ok(()));
+    }
+
+    #[test]
+    fn a_slate_explains_a_lost_token_only_if_it_has_failed_or_its_winner_was_unavailable() {
+        let holds = |event: &ClientEvent<'_>| {
+            let mut oracle = Reservations::new(Arc::default());
+            oracle.keys.insert("a".to_owned(), 0);
+            oracle.allowances.insert((0, 1, 1), Issued { granted_ms: 0, tokens: BTreeMap::from([(1, 10..=20)]) });
+            oracle.client_event(event).unwrap();
+            oracle.clients_finished().is_ok()
+        };
+        let request = &v1::BuildSlateRequest { track_ids: vec!["a".into()], ..Default::default() };
+        assert!(holds(&ClientEvent::BuildFailed { request, called_ms: 1, returned_ms: 5 }));
+        for (status, explains) in [(ClaimStatus::Unavailable, true), (ClaimStatus::NoBudget, false)] {
+            let refused = v1::RefusedOffer { track_id: "a".into(), status: status.into(), ..Default::default() };
+            let reply = &v1::BuildSlateResponse { refused: vec![refused], ..Default::default() };
+            let built = Built { node: 0, request, reply, called_ms: 1, returned_ms: 5 };
+            assert_eq!(holds(&ClientEvent::Built(built)), explains, "{status:?}");
+        }
     }
 
     #[test]

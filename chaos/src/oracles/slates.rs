@@ -1,15 +1,23 @@
-//! With a slate length, a reply promotes only tracks that would not be in the slate anyway, and no more than the cluster
-//! allows. It protects only tracks of the slate. A finished slate is complete and has every placement.
+//! A reply promotes only tracks that would not be in the slate anyway, and no more than the cluster allows. It protects
+//! only tracks of the slate. A finished slate is complete and has every placement.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1;
 
-use super::{Found, Oracle, tracks};
-use crate::{events::ClientEvent, markers::Markers, plan::Plan};
+use super::{Found, Oracle, organic::Organic};
+use crate::{
+    events::{Built, ClientEvent},
+    markers::Markers,
+    plan::Plan,
+};
+
+/// The terms of an offer or a placement.
+struct Promoted<'a> {
+    track_id: &'a String,
+    score: f64,
+    price_micros: u64,
+}
 
 pub(super) struct Slates {
     markers: Arc<Markers>,
@@ -21,47 +29,78 @@ impl Slates {
         Self { markers, promoted_share: plan.settings.promoted_share }
     }
 
-    fn check(&self, request: &v1::ScoreRequest, reply: &v1::ScoreResponse) -> Found {
-        let length = request.slate_length as usize;
-        let values = request.candidates.iter().map(|candidate| candidate.relevance).chain(request.relevances.clone());
-        let relevances: BTreeMap<&str, f64> = tracks(request).zip(values).collect();
-        let fits = |relevance: f64| relevances.values().filter(|other| **other > relevance).count() < length;
-        let relevance = |track: &str| relevances.get(track).copied().ok_or_else(|| format!("{track} is no candidate"));
+    fn check_offers(&self, request: &v1::ScoreRequest, reply: &v1::ScoreResponse) -> Found {
+        let request = v1::BuildSlateRequest::like(request.clone());
+        let organic = Organic::of(&request);
+        let mut promoted = Vec::new();
+        for v1::Offer { track_id, score, price_micros, protects, quote, .. } in &reply.offers {
+            if !protects {
+                promoted.push(Promoted { track_id, score: *score, price_micros: *price_micros });
+                continue;
+            }
+            if !fits(&organic, relevance(&organic, track_id)?) || !quote.is_empty() || *price_micros > 0 {
+                return Err(format!("{track_id} is protected, but is outside the slate or can be claimed"));
+            }
+            self.markers.hit("track-protected");
+        }
+        self.check_promoted(&request, &organic, &promoted)
+    }
 
-        let offered = reply.offers.iter().filter(|offer| !offer.protects);
-        let offered = offered.map(|offer| (&offer.track_id, offer.score, offer.price_micros));
-        let placed = reply.placements.iter().map(|placed| (&placed.track_id, placed.score, placed.price_micros));
-        let promoted: Vec<_> = offered.chain(placed).collect();
-        if promoted.len() as f64 > length as f64 * self.promoted_share + f64::EPSILON {
+    fn check_slate(&self, built: &Built<'_>) -> Found {
+        let Built { request, reply, .. } = *built;
+        let length = request.slate_length as usize;
+        let slate: BTreeSet<&String> = reply.tracks.iter().map(|track| &track.track_id).collect();
+        if slate.len() != length || reply.tracks.len() != length {
+            return Err(format!("the slate must have {length} different tracks"));
+        }
+        let mut promoted = Vec::new();
+        for v1::Placement { track_id, score, price_micros, hold_out, .. } in built.placements() {
+            if slate.contains(track_id) == *hold_out {
+                return Err(format!("{track_id} must be either in the slate or held out"));
+            }
+            promoted.push(Promoted { track_id, score: *score, price_micros: *price_micros });
+        }
+        self.check_promoted(request, &Organic::of(request), &promoted)
+    }
+
+    fn check_promoted(
+        &self,
+        request: &v1::BuildSlateRequest,
+        organic: &Organic<'_>,
+        promoted: &[Promoted<'_>],
+    ) -> Found {
+        let length = request.slate_length;
+        if promoted.len() as f64 > f64::from(length) * self.promoted_share + f64::EPSILON {
             return Err(format!("{} of {length} tracks are promoted", promoted.len()));
         }
-        for (track, score, price_micros) in promoted {
-            if fits(relevance(track)?) {
-                return Err(format!("{track} is promoted, but is in the slate anyway"));
+        for &Promoted { track_id, score, price_micros } in promoted {
+            let relevance = relevance(organic, track_id)?;
+            // The oracle `positions` checks which tracks may enter a ranker's own slate.
+            if !request.own_slate && fits(organic, relevance) {
+                return Err(format!("{track_id} is promoted, but is in the slate anyway"));
             }
-            if !fits(relevance(track)? * (1.0 + score)) {
-                return Err(format!("the score of {track} does not move it into the slate"));
+            if !request.own_slate && !fits(organic, relevance * (1.0 + score)) {
+                return Err(format!("the score of {track_id} does not move it into the slate"));
             }
-            if request.skipped_track_ids.contains(track) {
-                return Err(format!("{track} is promoted, although the listener has skipped it"));
+            if request.skipped_track_ids.contains(track_id) {
+                return Err(format!("{track_id} is promoted, although the listener has skipped it"));
             }
             if price_micros > 0 {
                 self.markers.hit("promoted-into-slate");
             }
         }
-        for offer in reply.offers.iter().filter(|offer| offer.protects) {
-            if !fits(relevance(&offer.track_id)?) || !offer.quote.is_empty() || offer.price_micros > 0 {
-                return Err(format!("{} is protected, but is outside the slate or can be claimed", offer.track_id));
-            }
-            self.markers.hit("track-protected");
-        }
-        let slate: BTreeSet<&String> = reply.slate.iter().collect();
-        let has_placements = reply.placements.iter().all(|placed| slate.contains(&placed.track_id) != placed.hold_out);
-        if request.slots > 0 && (slate.len() != length || reply.slate.len() != length || !has_placements) {
-            return Err(format!("the slate must have {length} different tracks and all placements, but no hold-out"));
-        }
         Ok(())
     }
+}
+
+fn relevance(organic: &Organic<'_>, track_id: &str) -> Result<f64, String> {
+    let track = organic.ranked.iter().find(|track| track.id == track_id);
+    track.map(|track| track.relevance).ok_or_else(|| format!("{track_id} is no candidate"))
+}
+
+/// Whether a sorted slate has room for a track of this relevance.
+fn fits(organic: &Organic<'_>, relevance: f64) -> bool {
+    organic.ranked.iter().filter(|other| other.relevance > relevance).count() < organic.slate.len()
 }
 
 impl Oracle for Slates {
@@ -71,8 +110,11 @@ impl Oracle for Slates {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
-            ClientEvent::Scored { request, reply: Some(reply), .. } if request.slate_length > 0 => {
-                self.check(request, reply).map_err(|what| format!("{what}: {request:?} got {reply:?}"))
+            ClientEvent::Scored { request, reply, .. } => {
+                self.check_offers(request, reply).map_err(|what| format!("{what}: {request:?} got {reply:?}"))
+            }
+            ClientEvent::Built(built) => {
+                self.check_slate(built).map_err(|what| format!("{what}: {:?} got {:?}", built.request, built.reply))
             }
             _ => Ok(()),
         }
@@ -95,7 +137,9 @@ mod tests {
         };
         let holds = |track: &str, score, protects, times| {
             let offer = v1::Offer { track_id: track.into(), score, protects, ..Default::default() };
-            oracle.check(&request, &v1::ScoreResponse { offers: vec![offer; times], ..Default::default() }).is_ok()
+            oracle
+                .check_offers(&request, &v1::ScoreResponse { offers: vec![offer; times], ..Default::default() })
+                .is_ok()
         };
         assert!(holds("c", 0.2, false, 1) && holds("b", 0.0, true, 1));
         assert!(!holds("c", 0.1, false, 1), "the score is too low");
@@ -103,5 +147,34 @@ mod tests {
         assert!(!holds("d", 0.5, false, 1), "it was skipped");
         assert!(!holds("c", 0.2, false, 2), "the promoted share is exceeded");
         assert!(!holds("c", 0.0, true, 1), "it has no place to protect");
+    }
+
+    #[test]
+    fn a_finished_slate_is_complete_and_has_its_placements_but_no_hold_out() {
+        let oracle = Slates { markers: Arc::default(), promoted_share: 0.5 };
+        let request = &v1::BuildSlateRequest {
+            track_ids: ["a", "b", "c"].map(String::from).into(),
+            relevances: vec![1.0, 0.9, 0.8],
+            slate_length: 2,
+            ..Default::default()
+        };
+        let holds = |tracks: &str, promoted: &str, hold_out| {
+            let track = |id: char| v1::SlateTrack { track_id: id.into(), ..Default::default() };
+            let mut reply =
+                v1::BuildSlateResponse { tracks: tracks.chars().map(track).collect(), ..Default::default() };
+            let placement = v1::Placement { track_id: promoted.into(), score: 0.2, hold_out, ..Default::default() };
+            if hold_out {
+                reply.held_out.push(placement);
+            } else {
+                reply.tracks[1].placement = Some(placement);
+            }
+            oracle.check_slate(&Built { node: 0, request, reply: &reply, called_ms: 0, returned_ms: 0 }).is_ok()
+        };
+        assert!(holds("ac", "c", false) && holds("ab", "c", true));
+        assert!(!holds("a", "c", true) && !holds("cc", "c", false), "a track is missing");
+        assert!(!holds("ab", "c", false), "the placement is not played");
+        assert!(!holds("ac", "c", true), "the hold-out is played");
+        assert!(!holds("ab", "b", false), "it is in the slate anyway");
+        assert!(!holds("ax", "x", false), "it is no candidate");
     }
 }

@@ -10,7 +10,6 @@ mod operator;
 mod page;
 mod patience;
 mod probes;
-mod recommended;
 pub mod schedule;
 mod setup;
 pub mod verdict;
@@ -32,10 +31,7 @@ use self::{
     schedule::{Fault, Kind},
     verdict::{Period, Verdict},
 };
-pub use self::{
-    recommended::Played,
-    setup::{Flow, Setup},
-};
+pub use self::{load::Played, setup::Setup};
 
 /// The load runs this long before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);
@@ -73,12 +69,11 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         accepts_incomplete: true,
         ..operator.config.clone()
     };
-    if let Some(node) = setup.serve_only() {
-        nodes.start(node)?;
-        config.addresses.push(nodes.address(node));
-    }
+    let serve_only = setup.serve_only();
+    nodes.start(serve_only)?;
+    config.addresses.push(nodes.address(serve_only));
     let probes = Probes::new(&config)?;
-    let load = Load::start(setup, config).await.context("the load could not start")?;
+    let load = Box::pin(Load::start(config, serve_only, setup.settle)).await.context("the load could not start")?;
 
     let mut course = Course {
         setup,
@@ -93,9 +88,7 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         () = course.upgrade_and_rebalance(&mut nodes, &probes) => {}
         () = probes.run() => {}
     }
-    if let Load::Recommended(load) = &load {
-        load.send_histories();
-    }
+    load.send_histories();
     tokio::select! {
         result = course.follow_schedule(&mut nodes, kinds) => result?,
         () = probes.run() => {}
@@ -108,23 +101,16 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         }
         () = probes.run() => {}
     }
-    if let Load::Recommended(load) = &load
-        && let Err(error) = until(async || load.played().check()).await
-    {
+    if let Err(error) = until(async || load.played().check()).await {
         course.broken.push(format!("flow: {error}"));
     }
     course.end_period(&[], None, None);
     load.stop().await;
     course.heal(&mut nodes, &[]).await?;
     let Course { zero, periods, forgotten, mut broken, .. } = course;
-    let mut played = None;
-    if let Load::Recommended(load) = &load
-        && let Some(node) = setup.serve_only()
-    {
-        played = Some(load.played());
-        probes.add(node, load.take_serve_only_plays());
-        probes.excuse(node, &forgotten);
-    }
+    let played = load.played();
+    probes.add(serve_only, load.take_serve_only_plays());
+    probes.excuse(serve_only, &forgotten);
 
     // The audit reads what is on the disks, and not what the processes remember.
     for node in 0..setup.hosts() {
@@ -132,7 +118,7 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
     }
     nodes.heal(&[]).await?;
     let mut auditor = MeteredClient::new(operator.config.clone(), Timeouts { call: PATIENCE, outage: PATIENCE })?;
-    match load.audit(&mut auditor).await {
+    match Box::pin(load.audit(&mut auditor)).await {
         Ok(findings) => broken.extend(verdict::money(&findings)),
         Err(error) => broken.push(format!("recovery: the cluster did not answer the audit: {error:#}")),
     }
@@ -148,18 +134,7 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
     if operator.large_campaigns.load(Ordering::Relaxed) == 0 {
         broken.push("operations: no large campaign was created".into());
     }
-    let verdict = Verdict {
-        seed,
-        layout,
-        flow: setup.flow,
-        played,
-        broken,
-        left_out,
-        billed: load.billed(),
-        moves,
-        transfers,
-        periods,
-    };
+    let verdict = Verdict { seed, layout, played, broken, left_out, billed: load.billed(), moves, transfers, periods };
     std::fs::write(setup.out.join("timeline.html"), page::render(&verdict, &plays, zero, &setup.command)?)?;
     Ok(verdict)
 }
@@ -194,7 +169,7 @@ impl Course<'_> {
             }
             // A request that began just before the signal may still have been on its way.
             let restart = begun - self.setup.deadline..Instant::now();
-            if self.setup.serve_only() == Some(node) {
+            if self.setup.serve_only() == node {
                 self.forgotten.push(restart);
             } else {
                 probes.excuse(node, &[restart]);
@@ -208,7 +183,7 @@ impl Course<'_> {
     }
 
     async fn upgrade_next(&mut self, nodes: &mut Nodes<'_>, node: usize) -> anyhow::Result<()> {
-        let is_serve_only = self.setup.serve_only() == Some(node);
+        let is_serve_only = self.setup.serve_only() == node;
         let may_stop = async || {
             ensure!(is_serve_only || self.operator.can_stop(node).await, "can-stop did not allow it");
             Ok(())
@@ -273,9 +248,6 @@ impl Course<'_> {
     }
 
     async fn until_serve_only_answers(&mut self, nodes: &mut Nodes<'_>) -> anyhow::Result<()> {
-        if self.setup.serve_only().is_none() {
-            return Ok(());
-        }
         until(async || {
             // The node may learn only after the fault that it was forgotten, and end then.
             self.heal(nodes, &[]).await?;

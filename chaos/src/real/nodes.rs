@@ -85,7 +85,7 @@ impl<'a> Nodes<'a> {
         command.args(["--zone", &format!("zone-{}", zone_of(node) + 1)]);
         command.args(["--set", "settings.min_free_bytes=33554432"]);
         command.args(["--set", &format!("settings.score_deadline_ms={}", deadline.as_millis())]);
-        if self.setup.serve_only() == Some(node) {
+        if self.setup.serve_only() == node {
             let peers: Vec<String> = (0..node).map(|peer| format!("{}:7402", machine.ip(peer))).collect();
             command.args(["--serve-only", "--join", &peers.join(",")]).env("ANDANTE_JOIN_TOKEN", &self.join_token);
             self.earlier_log_bytes = log.metadata()?.len() as usize;
@@ -170,7 +170,7 @@ impl<'a> Nodes<'a> {
 
     /// Whether this is the serve-only node, and its latest process has said that the cluster has forgotten it.
     fn was_forgotten(&self, node: usize) -> std::io::Result<bool> {
-        if self.setup.serve_only() != Some(node) {
+        if self.setup.serve_only() != node {
             return Ok(false);
         }
         let log = std::fs::read(self.log(node))?;

@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{
-    recommended::Played,
+    load::Played,
     schedule::{Fault, Kind, Layout},
-    setup::Flow,
 };
 
 /// The default skew margin in seconds. A token is billable until its expiry only while the clocks agree this closely.
@@ -58,10 +57,8 @@ pub struct Verdict {
     pub seed: u64,
     /// The cluster's size.
     pub layout: Layout,
-    /// How the cluster was set up and used.
-    pub flow: Flow,
-    /// What a run with the recommended flow has played.
-    pub played: Option<Played>,
+    /// What the load has played.
+    pub played: Played,
     /// The promises that were broken, in words. The run has held if there are none.
     pub broken: Vec<String>,
     /// The kinds of faults that were left out, in words.

@@ -45,8 +45,9 @@ pub(super) async fn book(client: Arc<Client>) {
 
 async fn set_limit(client: &Client) -> bool {
     let _under_way = client.begin();
-    let request =
-        v1::SetCreditLimitRequest { owner: CREDIT_OWNER.into(), credit_limit_micros: Some(CREDIT_LIMIT_MICROS) };
+    let terms =
+        Some(v1::OwnerTerms { credit_limit_micros: Some(CREDIT_LIMIT_MICROS.cast_signed()), ..Default::default() });
+    let request = v1::SetTermsRequest { owner: CREDIT_OWNER.into(), terms, ..Default::default() };
     client.call(DEADLINE, &request).await.is_ok()
 }
 

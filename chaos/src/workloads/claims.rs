@@ -18,6 +18,9 @@ use crate::{
 
 /// One claim in this many is for a hold-out.
 const HOLD_OUT_ONE_IN: u64 = 12;
+/// One claim in this many sets its own hold time, which is shorter than that of any campaign.
+const OWN_HOLD_ONE_IN: u64 = 10;
+const OWN_HOLD_MS: u64 = 2_000;
 /// One claim in this many counts for lift, so that its node proposes an outcome of its own.
 const MEASURED_ONE_IN: u64 = 10;
 /// One claim in this many has a forged quote among the authentic ones.
@@ -47,7 +50,8 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
         return;
     }
     let _under_way = client.begin();
-    let mut quotes: Vec<_> = dice.several(&offers, load.slots as usize).into_iter().map(|offer| offer.quote).collect();
+    let mut quotes: Vec<_> =
+        dice.several(&offers, load.quotes_per_claim as usize).into_iter().map(|offer| offer.quote).collect();
     if dice.one_in(LISTED_TWICE_ONE_IN) {
         quotes.push(dice.pick(&quotes).clone());
     }
@@ -55,7 +59,7 @@ pub(super) async fn choose(client: Arc<Client>, node: usize, listener_id: String
         quotes.insert(dice.below(quotes.len() + 1), forger::quote(&client, dice.pick(&offers)));
     }
     let hold_out = dice.one_in(HOLD_OUT_ONE_IN);
-    let hold_ms = scores::hold_ms(&client);
+    let hold_ms = if dice.one_in(OWN_HOLD_ONE_IN) { OWN_HOLD_MS } else { 0 };
     let measures_lift = dice.one_in(MEASURED_ONE_IN);
     // Most hold-outs state no share, so both kinds of counts come up.
     let hold_out_share = if measures_lift { 1.0 / HOLD_OUT_ONE_IN as f64 } else { 0.0 };

@@ -7,7 +7,7 @@ use andante_api::v1::{self, OutcomeStatus};
 use super::{
     campaigns,
     reports::{long_stream, report_once},
-    scores::{build_once, near_misses},
+    scores::{near_misses, place},
 };
 use crate::world::client::{Client, Stage};
 
@@ -52,7 +52,7 @@ async fn serve(client: &Client, shard: u32) {
 /// Places a track of a campaign and bills it. The error names the call that failed.
 async fn place_and_bill(client: &Client, name: &str) -> Result<(), String> {
     let request = near_misses(client, vec![campaigns::track(name, 0)]);
-    let answer = build_once(client, client.any_node(), &request).await;
+    let answer = place(client, &request).await;
     let placement = answer.map_err(|status| format!("slate: {status}"))?.pop().ok_or("nothing was placed")?;
     match report_once(client, &long_stream(&placement.token)).await {
         Some(OutcomeStatus::Billed) => Ok(()),

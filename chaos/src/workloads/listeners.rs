@@ -1,4 +1,4 @@
-//! Listening: requests for finished slates, for slots or for offers.
+//! Listening: requests for finished slates or for offers.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -7,7 +7,7 @@ use tonic::Code;
 
 use super::{
     campaigns, claims, edits, outcomes,
-    scores::{DEADLINE, build_once, hold_ms, note_if_unanswered, score_once},
+    scores::{POSITIONS_PER_PLACEMENT, place, score_once},
 };
 use crate::{
     dice::Dice,
@@ -26,12 +26,14 @@ const THINNED: u64 = 3;
 /// then bill enough to count.
 const BILLING_EVERY_MS: u64 = 60;
 const HASTENED_MAX: u64 = 4;
-const SLATE_LENGTH: u32 = 10;
+/// A slate has room for this many placements, or for the quotes of a claim if those are more.
+const PLACEMENTS_MIN: u32 = 2;
 const SLATE_ATTEMPTS: u32 = 2;
-/// With the default settings, one request in this many comes from an older ranker. Only those ask for slots.
-const WITHOUT_SLATE_ONE_IN: u64 = 8;
+/// The finished slates of this surface hold out a share of the listeners.
+const MEASURED_SURFACE: &str = "mix";
+const HOLD_OUT_SHARE: f64 = 0.2;
 
-/// Requests scores, claims offers, and reports the outcomes of all placements.
+/// Requests slates, claims offers, and reports the outcomes of all placements.
 pub(super) async fn score(client: Arc<Client>) {
     loop {
         client.pause(pause_ms(&client)).await;
@@ -69,28 +71,22 @@ async fn request_scores(client: &Arc<Client>) {
     }
 }
 
-async fn request_from_node(client: &Arc<Client>, request: &v1::ScoreRequest) {
-    if request.slate_length > 0 && (!request.offers || client.dice.one_in(2)) {
+async fn request_from_node(client: &Arc<Client>, request: &v1::BuildSlateRequest) {
+    if !client.dice.chance(client.plan.load.offers) {
         return build_slate(client, request).await;
     }
     let node = client.any_node();
-    let called_ms = client.true_ms();
-    let mut reply = match score_once(client, node, request, DEADLINE).await {
-        Ok(reply) => reply,
-        Err(status) => return note_if_unanswered(client, node, called_ms, &status),
-    };
-    reply.offers.retain(|offer| !offer.protects);
-    if !reply.offers.is_empty() {
-        tokio::spawn(claims::choose(client.clone(), node, request.listener_id.clone(), reply.offers));
+    let offers = score_once(client, node, &request.clone().into_score_request()).await.unwrap_or_default();
+    if !offers.is_empty() {
+        tokio::spawn(claims::choose(client.clone(), node, request.listener_id.clone(), offers));
     }
-    play(client, reply.placements);
 }
 
 /// Gets a finished slate as a plain stub does, which repeats a failed call at any node.
-async fn build_slate(client: &Arc<Client>, request: &v1::ScoreRequest) {
+async fn build_slate(client: &Arc<Client>, request: &v1::BuildSlateRequest) {
     let mut marker = "slate-built";
     for _ in 0..SLATE_ATTEMPTS {
-        match build_once(client, client.any_node(), request).await {
+        match place(client, request).await {
             Ok(placements) if placements.is_empty() => return,
             Ok(placements) => {
                 client.witness.markers.hit(marker);
@@ -115,7 +111,7 @@ fn play(client: &Arc<Client>, placements: Vec<v1::Placement>) {
     }
 }
 
-fn request(client: &Client) -> v1::ScoreRequest {
+fn request(client: &Client) -> v1::BuildSlateRequest {
     let dice = &client.dice;
     let load = &client.plan.load;
     let comes_late = client.stage.now() == Stage::Recovered && dice.one_in(2);
@@ -124,40 +120,39 @@ fn request(client: &Client) -> v1::ScoreRequest {
     } else {
         format!("listener-{}", dice.within(1..=LISTENERS))
     };
-    let mut request = v1::ScoreRequest {
+    let surface = *dice.pick(&["radio", "autoplay", MEASURED_SURFACE]);
+    let mut request = v1::BuildSlateRequest {
         listener_id,
-        surface: dice.pick(&["radio", "autoplay", "mix"]).to_string(),
+        surface: surface.to_owned(),
         market: dice.pick(&["DE", "SE", "BR"]).to_string(),
-        offers: dice.chance(load.offers),
+        model: "slates".to_owned(),
+        slate_length: POSITIONS_PER_PLACEMENT * load.quotes_per_claim.max(PLACEMENTS_MIN),
+        hold_out_share: if surface == MEASURED_SURFACE { HOLD_OUT_SHARE } else { 0.0 },
         ..Default::default()
     };
     let mut candidates = candidates(client);
-    if load.recommended && !dice.one_in(WITHOUT_SLATE_ONE_IN) {
-        request.slate_length = SLATE_LENGTH;
-        request.model = "slates".to_owned();
-        request.skipped_track_ids.extend(dice.one_in(10).then(|| dice.pick(&candidates).track_id.clone()));
-        add_slate(dice, &mut candidates);
+    if dice.one_in(10) {
+        request.skipped_track_ids.push(dice.pick(&candidates).track_id.clone());
     }
-    if !request.offers {
-        let slots = load.slots.min(candidates.len() as u32);
-        v1::ScoreRequest { slots, hold_ms: hold_ms(client), candidates, ..request }
-    } else if dice.one_in(2) {
-        v1::ScoreRequest { candidates, ..request }
+    add_slate(dice, &mut candidates, request.slate_length);
+    if dice.one_in(2) {
+        request.candidates = candidates;
     } else {
-        let (track_ids, relevances) = candidates.into_iter().map(|each| (each.track_id, each.relevance)).unzip();
-        v1::ScoreRequest { track_ids, relevances, ..request }
+        (request.track_ids, request.relevances) =
+            candidates.into_iter().map(|each| (each.track_id, each.relevance)).unzip();
     }
+    request
 }
 
 /// Adds an opted-in track and enough tracks without a campaign for a slate. Most other candidates then just miss that
 /// slate, and a few are in it.
-fn add_slate(dice: &Dice, candidates: &mut Vec<v1::Candidate>) {
+fn add_slate(dice: &Dice, candidates: &mut Vec<v1::Candidate>, slate_length: u32) {
     let track_id = campaigns::track(campaigns::OPTED_IN, dice.within(0..=9));
     candidates.push(v1::Candidate { track_id, relevance: dice.unit() });
     for candidate in candidates.iter_mut() {
         candidate.relevance = 0.85 + 0.06 * candidate.relevance;
     }
-    for number in 0..SLATE_LENGTH {
+    for number in 0..slate_length {
         candidates.push(v1::Candidate { track_id: format!("organic-{number}"), relevance: 0.9 + 0.05 * dice.unit() });
     }
 }

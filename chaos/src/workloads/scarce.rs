@@ -32,7 +32,7 @@ const CAMPAIGNS: [(&str, u64, u64); 6] = [
 pub(super) const BUYER: &str = "buyer";
 /// This leaves time after midnight for tokens to expire and be replaced.
 const FLIGHT_MS: u64 = 85_000;
-/// Mean pause between two score requests.
+/// Mean pause between two requests for slates.
 const PAUSE_MS: u64 = 300;
 /// Mean pause between two changes of an owner.
 const SALE_PAUSE_MS: u64 = 8_000;
@@ -88,7 +88,7 @@ async fn sell(client: Arc<Client>) {
 /// Asks for a slate in which each campaign can get a position, and streams all placements.
 async fn listen(client: Arc<Client>, _under_way: Arc<()>) {
     let request = scores::near_misses(&client, CAMPAIGNS.map(|(name, ..)| campaigns::track(name, 0)).to_vec());
-    for placement in scores::build_once(&client, client.any_node(), &request).await.unwrap_or_default() {
+    for placement in scores::place(&client, &request).await.unwrap_or_default() {
         if client.dice.one_in(OFFLINE_ONE_IN) {
             // At the end of the window, other plays are most likely to have used the money.
             let delay_ms = HOLD_MIN_MS + client.plan.load.late_window_ms;

@@ -1,4 +1,4 @@
-//! The calls for scores.
+//! The calls for finished slates and for offers.
 
 use std::time::Duration;
 
@@ -10,34 +10,32 @@ use crate::{
     world::client::Client,
 };
 
-/// The deadline of score requests and claims.
+/// The deadline of the calls for slates, offers and claims.
 pub(super) const DEADLINE: Duration = Duration::from_millis(400);
-/// The finished slates of this surface hold out a share of the listeners.
-const MEASURED_SURFACE: &str = "mix";
-const HOLD_OUT_SHARE: f64 = 0.2;
 /// By default, promotion may displace a quarter of the tracks.
-const POSITIONS_PER_PLACEMENT: u32 = 5;
+pub(super) const POSITIONS_PER_PLACEMENT: u32 = 5;
 
-/// Makes one call, and tells the witness about it and its placements.
+/// Makes one call for offers, and tells the witness about it. Returns the offers that can be claimed.
 pub(super) async fn score_once(
     client: &Client,
     node: usize,
     request: &v1::ScoreRequest,
-    deadline: Duration,
-) -> Result<v1::ScoreResponse, Status> {
-    let call = client.next_call();
+) -> Result<Vec<v1::Offer>, Status> {
     let called_ms = client.true_ms();
-    let answer = client.call_node(node, deadline, request).await;
-    tell_witness(client, node, request, answer.as_ref().ok(), call, called_ms);
-    answer
+    let answer = client.call_node(node, DEADLINE, request).await;
+    let reply = answer.inspect_err(|status| note_if_unanswered(client, node, called_ms, status))?;
+    let returned_ms = client.true_ms();
+    client.witness.client_event(&ClientEvent::Scored { node, request, reply: &reply, called_ms, returned_ms });
+    // A protection has no quote, so it cannot be claimed.
+    Ok(reply.offers.into_iter().filter(|offer| !offer.protects).collect())
 }
 
 /// A new listener's request for a slate that these tracks just miss. All of them can be promoted within the default limits.
-pub(super) fn near_misses(client: &Client, tracks: Vec<String>) -> v1::ScoreRequest {
+pub(super) fn near_misses(client: &Client, tracks: Vec<String>) -> v1::BuildSlateRequest {
     let slate_length = POSITIONS_PER_PLACEMENT * tracks.len() as u32;
     let organic = (0..slate_length).map(|number| (format!("organic-{number}"), 1.0));
     let (track_ids, relevances) = organic.chain(tracks.into_iter().map(|track| (track, 0.999))).unzip();
-    v1::ScoreRequest {
+    v1::BuildSlateRequest {
         listener_id: format!("listener-{}", client.next_call()),
         surface: "radio".to_owned(),
         market: "DE".to_owned(),
@@ -48,19 +46,14 @@ pub(super) fn near_misses(client: &Client, tracks: Vec<String>) -> v1::ScoreRequ
     }
 }
 
-/// Asks a node to build the slate of a score request, and returns its placements and hold-outs.
-pub(super) async fn build_once(
-    client: &Client,
-    node: usize,
-    request: &v1::ScoreRequest,
-) -> Result<Vec<v1::Placement>, Status> {
-    let hold_out_share = if request.surface == MEASURED_SURFACE { HOLD_OUT_SHARE } else { 0.0 };
-    let sent = v1::BuildSlateRequest { hold_out_share, ..v1::BuildSlateRequest::like(request.clone()) };
-    Ok(as_slots(send_build(client, node, &sent).await?).placements)
+/// Asks any node for a finished slate, and returns its placements and hold-outs.
+pub(super) async fn place(client: &Client, request: &v1::BuildSlateRequest) -> Result<Vec<v1::Placement>, Status> {
+    let reply = build_once(client, client.any_node(), request).await?;
+    Ok(reply.placements().chain(&reply.held_out).cloned().collect())
 }
 
-/// Makes one call for a finished slate. The oracles also judge it as a request for slots, which makes the same promises.
-pub(super) async fn send_build(
+/// Makes one call for a finished slate, and tells the witness about it and its placements.
+pub(super) async fn build_once(
     client: &Client,
     node: usize,
     request: &v1::BuildSlateRequest,
@@ -69,53 +62,23 @@ pub(super) async fn send_build(
     let called_ms = client.true_ms();
     client.witness.client_event(&ClientEvent::Building { node, request });
     let answer = client.call_node(node, DEADLINE, request).await;
-    let for_slots = v1::ScoreRequest {
-        offers: false,
-        slots: request.slate_length,
-        // The rules of a sorted slate do not apply to the ranker's own one.
-        slate_length: if request.own_slate { 0 } else { request.slate_length },
-        ..request.clone().into_score_request()
-    };
-    let slots = answer.as_ref().ok().cloned().map(as_slots);
-    tell_witness(client, node, &for_slots, slots.as_ref(), call, called_ms);
+    let returned_ms = client.true_ms();
     match &answer {
-        Ok(reply) => client.witness.client_event(&ClientEvent::Built(Built { node, request, reply, called_ms })),
-        Err(status) => note_if_unanswered(client, node, called_ms, status),
+        Ok(reply) => {
+            let built = Built { node, request, reply, called_ms, returned_ms };
+            client.witness.client_event(&ClientEvent::Built(built));
+            let listener_id = &*request.listener_id;
+            for placement in built.placements() {
+                let placed = Placed { listener_id, call, placement, has_own_hold: false, called_ms, returned_ms };
+                client.witness.client_event(&ClientEvent::Placed(placed));
+            }
+        }
+        Err(status) => {
+            client.witness.client_event(&ClientEvent::BuildFailed { request, called_ms, returned_ms });
+            note_if_unanswered(client, node, called_ms, status);
+        }
     }
     answer
-}
-
-/// A score without a placement stands for a token that may have been lost.
-fn as_slots(reply: v1::BuildSlateResponse) -> v1::ScoreResponse {
-    let unavailable = reply.refused.iter().filter(|offer| offer.status() == v1::ClaimStatus::Unavailable).cloned();
-    let score =
-        |offer: v1::RefusedOffer| v1::CandidateScore { track_id: offer.track_id, score: 1.0, campaign: offer.campaign };
-    v1::ScoreResponse {
-        scores: unavailable.map(score).collect(),
-        placements: reply.placements().chain(&reply.held_out).cloned().collect(),
-        slate: reply.tracks.into_iter().map(|track| track.track_id).collect(),
-        coverage: reply.coverage,
-        used_history: reply.used_history,
-        ..v1::ScoreResponse::default()
-    }
-}
-
-fn tell_witness(
-    client: &Client,
-    node: usize,
-    request: &v1::ScoreRequest,
-    reply: Option<&v1::ScoreResponse>,
-    call: u64,
-    called_ms: u64,
-) {
-    let returned_ms = client.true_ms();
-    client.witness.client_event(&ClientEvent::Scored { node, request, reply, called_ms, returned_ms });
-    for placement in reply.iter().flat_map(|reply| &reply.placements) {
-        let listener_id = &*request.listener_id;
-        let has_own_hold = request.hold_ms > 0;
-        let placed = Placed { listener_id, call, placement, has_own_hold, called_ms, returned_ms };
-        client.witness.client_event(&ClientEvent::Placed(placed));
-    }
 }
 
 /// Tells the witness if a call has just failed because the node did not answer by the [`DEADLINE`].
@@ -126,9 +89,4 @@ pub(super) fn note_if_unanswered(client: &Client, node: usize, called_ms: u64, s
     if has_waited && matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) {
         client.witness.client_event(&ClientEvent::Unanswered { client: client.position, node, called_ms, returned_ms });
     }
-}
-
-/// A request's or a claim's own hold time. Most have none.
-pub(super) fn hold_ms(client: &Client) -> u64 {
-    if client.dice.one_in(10) { 2_000 } else { 0 }
 }

@@ -97,7 +97,6 @@ rpcs! {
     RevokeToken(RevokeTokenRequest) -> RevokeTokenResponse;
     RotateTokenKeys(RotateTokenKeysRequest) -> RotateTokenKeysResponse;
     Score(ScoreRequest) -> ScoreResponse;
-    SetCreditLimit(SetCreditLimitRequest) -> SetCreditLimitResponse;
     SetFeedLimit(SetFeedLimitRequest) -> SetFeedLimitResponse;
     SetSuspension(SetSuspensionRequest) -> SetSuspensionResponse;
     SetTerms(SetTermsRequest) -> SetTermsResponse;

@@ -17,7 +17,7 @@ pub(super) fn plan() -> Plan {
         campaigns: 5,
         hold_ms: 10_000,
         pause_ms: 50,
-        slots: 2,
+        quotes_per_claim: 2,
         deliveries: 1_000,
         hot: 0.1,
         duplicated: 0.1,

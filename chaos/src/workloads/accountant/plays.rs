@@ -1,4 +1,4 @@
-//! Plays in the recommended flow: an offer for a slate, its claim, and a patient last report.
+//! Plays in the recommended flow: a finished slate and a patient last report.
 
 use andante_api::v1::{self, OutcomeStatus, ReversalStatus};
 
@@ -41,24 +41,22 @@ impl Accountant<'_> {
     async fn place(&self, track: &str, price_micros: i64) -> Checked<Play> {
         let organic = |number| v1::Candidate { track_id: format!("organic-{number}"), relevance: 0.500_1 };
         let promoted = v1::Candidate { track_id: track.to_owned(), relevance: 0.5 };
-        let mut request = v1::ScoreRequest {
+        let mut request = v1::BuildSlateRequest {
             surface: "radio".into(),
             market: "SE".into(),
             candidates: (0..SLATE_LENGTH).map(organic).chain([promoted]).collect(),
             slate_length: SLATE_LENGTH,
-            offers: true,
-            explain: true,
             ..Default::default()
         };
         let mut play = Play::default();
         let attempt = async || {
             request.listener_id = self.new_name("listener");
-            let mut reply = self.caller.get(&request).await?;
-            let Some(offer) = reply.offers.pop() else { return Ok(Err(format!("{:?}", reply.decisions))) };
-            let claim = v1::ClaimRequest { quotes: vec![offer.quote], ..Default::default() };
-            let result = self.caller.get(&claim).await?.results.pop().unwrap_or_default();
-            let Some(placement) = result.placement else { return Ok(Err(result.detail)) };
-            let owner = OWNERS.iter().position(|name| *name == offer.owner).ok_or("a stranger has made the offer")?;
+            let reply = self.caller.get(&request).await?;
+            let promoted = reply.tracks.into_iter().find_map(|track| Some((track.placement?, track.owner)));
+            let Some((placement, owner)) = promoted else {
+                return Ok(Err(format!("refused: {:?}, coverage: {:?}", reply.refused, reply.coverage)));
+            };
+            let owner = OWNERS.iter().position(|name| *name == owner).ok_or("a stranger has promoted the track")?;
             play = Play { token: placement.token, owner, price_micros: placement.price_micros.cast_signed() };
             Ok(Ok(()))
         };

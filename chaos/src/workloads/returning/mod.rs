@@ -74,10 +74,9 @@ impl Ranker<'_> {
         let _under_way = self.client.begin();
         let node = *self.dice.pick(&self.client.nodes);
         let request = request::draw(self.dice, listener);
-        match self.dice.within(0..=7) {
-            0 => self.take_slots(listener, node, request).await,
-            1 => self.claim_offers(listener, node, request).await,
-            2..=4 => self.compare(listener, node, request).await,
+        match self.dice.within(0..=6) {
+            0 => self.claim_offers(listener, node, request).await,
+            1..=3 => self.compare(listener, node, request).await,
             _ => drop(self.build(listener, node, request).await),
         }
     }
@@ -89,7 +88,7 @@ impl Ranker<'_> {
         mut request: v1::BuildSlateRequest,
     ) -> Option<v1::BuildSlateResponse> {
         request.history = listener.history();
-        let reply = scores::send_build(self.client, node, &request).await.ok()?;
+        let reply = scores::build_once(self.client, node, &request).await.ok()?;
         self.play(listener, reply.placements().chain(&reply.held_out));
         Some(reply)
     }
@@ -115,19 +114,11 @@ impl Ranker<'_> {
         }
     }
 
-    async fn take_slots(&self, listener: &mut Listener, node: usize, request: v1::BuildSlateRequest) {
-        let request = v1::ScoreRequest { offers: false, slots: request.slate_length, ..request::for_scores(request) };
-        if let Ok(reply) = scores::score_once(self.client, node, &request, DEADLINE).await {
-            self.play(listener, &reply.placements);
-        }
-    }
-
     /// Claims all offers twice. The second claim finds the placements of the first one in the history.
     async fn claim_offers(&self, listener: &mut Listener, node: usize, request: v1::BuildSlateRequest) {
-        let request = request::for_scores(request);
-        let Ok(reply) = scores::score_once(self.client, node, &request, DEADLINE).await else { return };
-        let quotes: Vec<_> =
-            reply.offers.into_iter().filter(|offer| !offer.protects).map(|offer| offer.quote).collect();
+        let request = request::for_offers(request);
+        let offers = scores::score_once(self.client, node, &request).await.unwrap_or_default();
+        let quotes: Vec<_> = offers.into_iter().map(|offer| offer.quote).collect();
         if quotes.is_empty() {
             return;
         }

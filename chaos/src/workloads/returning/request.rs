@@ -56,7 +56,8 @@ pub(super) fn draw(dice: &Dice, listener: &Listener) -> v1::BuildSlateRequest {
 }
 
 /// The ranker pins its first track. It explores with one track that hardly suits the listener, and usually pins that too.
-/// It leaves out two better tracks, and a campaign promotes one of them.
+/// It leaves out two better tracks, and a campaign promotes one of them. It sometimes pins the other one, which the node
+/// must ignore.
 fn make_own(dice: &Dice, request: &mut v1::BuildSlateRequest) {
     request.own_slate = true;
     request.pinned_track_ids.push(request.candidates[0].track_id.clone());
@@ -67,11 +68,14 @@ fn make_own(dice: &Dice, request: &mut v1::BuildSlateRequest) {
         request.pinned_track_ids.push(exploring.track_id.clone());
     }
     request.candidates.push(candidate("left-out".to_owned(), LEFT_OUT));
+    if dice.one_in(4) {
+        request.pinned_track_ids.push("left-out".to_owned());
+    }
     request.candidates.push(candidate(campaigns::track(RUNNER_UP, 1), STRONG));
 }
 
 /// The request for offers with the same candidates. It has another surface, because a node can only estimate their cost.
-pub(super) fn for_scores(request: v1::BuildSlateRequest) -> v1::ScoreRequest {
+pub(super) fn for_offers(request: v1::BuildSlateRequest) -> v1::ScoreRequest {
     v1::ScoreRequest { surface: format!("{RETURNING_SURFACE}-scores"), ..request.into_score_request() }
 }
 

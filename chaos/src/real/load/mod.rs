@@ -1,4 +1,4 @@
-//! The load of the recommended flow. Listeners play slates with paid and opted-in tracks, while their label keeps paying.
+//! The load of a run. Listeners play slates with paid and opted-in tracks, while their label keeps paying.
 
 mod account;
 mod cap;
@@ -38,7 +38,7 @@ const PAYMENT_PAUSE: Duration = Duration::from_secs(3);
 const SMALL_REQUESTS_MAX: usize = 50;
 
 /// The load and its record.
-pub(super) struct Recommended {
+pub(super) struct Load {
     /// It has the addresses of all nodes.
     client: Client,
     /// It has only the address of the serve-only node.
@@ -56,7 +56,7 @@ pub(super) struct Recommended {
     stop: CancellationToken,
 }
 
-impl Recommended {
+impl Load {
     /// Sets up the cluster and starts the load. `serve_only` is the position of that node's address in `config`.
     pub(super) async fn start(config: ClientConfig, serve_only: usize, settle: Duration) -> anyhow::Result<Arc<Self>> {
         let label = Label::set_up(&config).await?;

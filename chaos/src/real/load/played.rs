@@ -1,4 +1,4 @@
-//! Counts the parts of the recommended flow, so that a run cannot hold by leaving one out.
+//! Counts the parts of the flow, so that a run cannot hold by leaving one out.
 
 use std::fmt;
 
