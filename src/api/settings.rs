@@ -1,6 +1,6 @@
 //! The settings of a campaign, each declared once.
 //!
-//! Update masks, change logs, level checks, sheets, forms and listings read [`SETTINGS`] and match on a setting's
+//! Update masks, change logs, sheets, forms and listings read [`SETTINGS`] and match on a setting's
 //! [`Kind`]. `src/extending.md` lists what else a new setting needs.
 
 use std::collections::BTreeMap;
@@ -112,7 +112,7 @@ pub struct Setting {
     pub kind: Kind,
     /// Whether it may be left out or changed.
     pub presence: Presence,
-    /// The feature level that a cluster needs before a campaign can have a value for it.
+    /// The feature level that added it.
     pub level: u32,
     /// Its part of a form.
     pub group: Group,

@@ -74,7 +74,7 @@ impl SurfaceList {
     }
 
     /// Records that these surfaces are in use, and gives slots to the new ones while there is room. Without `today`, it
-    /// records no days and replaces no name, as programs before feature level 5 expect.
+    /// records no days and replaces no name, which is safe for a node with a wrong clock.
     pub fn enter(&mut self, names: &[String], today: Option<u32>) {
         let (known, new): (Vec<_>, Vec<_>) = names.iter().partition(|name| self.names.contains(name));
         for name in known.into_iter().chain(new) {
@@ -148,7 +148,7 @@ mod tests {
 
     const DAY: u32 = 20_000;
 
-    /// A full list as feature level 4 writes it. The name in each slot is the slot's position.
+    /// A full list without days. The name in each slot is the slot's position.
     fn full() -> SurfaceList {
         let mut list = SurfaceList::default();
         list.enter(&Vec::from_iter((0..=SLOTS).map(|slot| slot.to_string())), None);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn before_level_5_names_are_only_appended() {
+    fn without_a_trusted_clock_names_are_only_appended() {
         let mut list = SurfaceList::default();
         list.enter(&["radio", "mix", "radio"].map(String::from), None);
         assert_eq!(list, SurfaceList { names: vec!["radio".into(), "mix".into()], ..SurfaceList::default() });

@@ -308,12 +308,6 @@ impl Pacer {
         }
     }
 
-    /// The same with a forecast of its traffic: opportunities per millisecond of an average hour.
-    pub fn with_traffic(settings: Settings, shape: Arc<Shape>, opportunities_per_ms: f64) -> Self {
-        let traffic = Traffic::new(shape.clone(), settings.flight_ms(), Some(opportunities_per_ms));
-        Pacer { traffic, ..Pacer::new(settings, shape) }
-    }
-
     /// Applies new settings; what was learned stays.
     pub fn set(&mut self, settings: Settings) {
         if settings.expected_billable_share != self.settings.expected_billable_share {

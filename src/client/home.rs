@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
-/// The header with the id of a cluster, in hexadecimal digits. Older nodes don't know it.
+/// The header with the id of a cluster, in hexadecimal digits.
 pub(super) const CLUSTER: &str = "andante-cluster";
 /// As many digits tell two clusters apart.
 const DIGITS: usize = 16;

@@ -240,7 +240,7 @@ mod tests {
         let yes = (true, true);
         let repeatable = (false, true);
         let never = (false, false);
-        // Status, its failure, whether a retry is allowed: of scores with slots, of idempotent calls.
+        // Status, its failure, whether a retry is allowed: of claims, of idempotent calls.
         let table = [
             (caused(Code::Unavailable, tonic::ConnectError(refused.into())), Failure::NotSent, yes),
             (caused(Code::Unavailable, tonic::ConnectError(plain.into())), Failure::Unusable, yes),

@@ -1,4 +1,4 @@
-//! Issues a token for a quote. Unlike a request with slots, a claim can wait for the next allowance.
+//! Issues a token for a quote. A claim can wait for the next allowance.
 
 use std::sync::{
     Arc,

@@ -121,7 +121,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Applies the answer to a [`Follower::carried_report`]. There is none if the call failed or went to an older leader.
+    /// Applies the answer to a [`Follower::carried_report`]. There is none if the call failed .
     pub fn apply_carried(self, report: &TrafficUpdate, answer: Option<LeaderAnswer>) {
         let Some(mut answer) = answer else { return self.state().relies_on_leader.store(false, Ordering::Relaxed) };
         // Only the exchange receives allowances, because it also returns their tokens when they expire.

@@ -4,7 +4,6 @@
 //!
 //! | type | job | used by |
 //! |---|---|---|
-//! | [`Cell::bid_without_slate`], [`Cell::take`] | Bid for a candidate, and issue a token for a slot. | the router |
 //! | [`Cell::bid_for_slate`], [`Cell::conclude`] | Bid one boost, and learn the boost that was needed. | the router |
 //! | [`Cell::is_out_of_reach`] | Pass a candidate that needs more than the boost cap. | the router |
 //! | [`Cell::conclude_opt_in`] | Count an opt-in's bid towards its artist's floor. | the router |

@@ -276,7 +276,7 @@ impl Shard {
         Role::from_u8(self.role.load(Ordering::Acquire))
     }
 
-    /// Candidates on target in requests for offers or slots, counted by campaigns' actors since this node started.
+    /// Candidates on target, counted by campaigns' actors since this node started.
     pub fn opportunities(&self) -> u64 {
         self.opportunities.load(Ordering::Relaxed)
     }

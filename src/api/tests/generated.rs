@@ -189,7 +189,6 @@ const PRINTED: &[&str] = &[
     "OwnerTerms",
     "OwnerUsage",
     "RecordPaymentResponse",
-    "SetCreditLimitResponse",
     "SetSuspensionResponse",
     "SetTermsResponse",
     // The track register.

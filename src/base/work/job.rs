@@ -32,7 +32,7 @@ use crate::rpc::{Class, Pool};
 const FREE_PIECE: Duration = Duration::from_millis(1);
 /// The most checkpoints that a piece passes. This also ends pieces in the simulation, where they take no time.
 const STEPS_MAX: u32 = 256;
-/// The header that tells another node for whom a read is made. Nodes before feature level 5 ignore it.
+/// The header that tells another node for whom a read is made.
 const ON_BEHALF: &str = "andante-on-behalf";
 
 tokio::task_local! {

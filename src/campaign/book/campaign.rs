@@ -133,12 +133,6 @@ impl CampaignState {
         self.ledger.free_micros().saturating_sub(self.late_reserve.flight_micros.max(self.cut_reserve_micros(None)))
     }
 
-    /// The money that both the budget and the daily cap leave for grants.
-    pub fn grantable_micros(&self, today: Option<Today>) -> u64 {
-        let on_day = today.map_or(u64::MAX, |today| self.free_micros_on(today.day.number, today.settled_micros));
-        self.free_micros().min(on_day)
-    }
-
     /// Whether the moment is within its flight.
     pub fn is_in_flight(&self, now_ms: u64) -> bool {
         (self.spec.start_ms..self.spec.end_ms).contains(&now_ms)

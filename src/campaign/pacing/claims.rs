@@ -1,7 +1,7 @@
 //! Learns the share of a campaign's offers that callers claim.
 //!
 //! A ranker may claim one offer in a hundred, so the memory is counted in claims and not in offers. A placement in a
-//! request with slots counts as an offer that was claimed, so that both kinds of traffic can be mixed.
+//! finished slate counts as an offer that was claimed, so that both kinds of traffic can be mixed.
 
 use crate::quote::QUOTE_LIFE_MS;
 
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_with_slots_leave_the_share_at_one() {
+    fn finished_slates_leave_the_share_at_one() {
         assert_eq!(after(ClaimedShare::default(), 100, 7, 7).mean(), 1.0);
     }
 

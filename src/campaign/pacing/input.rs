@@ -68,7 +68,7 @@ pub struct DaySpend {
 }
 
 impl StepInput {
-    /// The opportunities that the campaign won. Each is an offer, or a placement in a request with slots.
+    /// The opportunities that the campaign won. Each is an offer, or a placement in a finished slate.
     pub fn wins(&self) -> u64 {
         self.takes.saturating_sub(self.claimed) + self.offered
     }

@@ -230,8 +230,8 @@ impl Scheduler {
             let stored = store::list(&self.target).await?;
             state.latest_ms = Some(newest(&stored, cluster_id, now_ms).map_or(0, |backup| backup.begun_ms));
         }
-        // The report fails on older nodes, and when the directory has no leader. A backup is especially valuable in the
-        // second case, so the scheduler keeps its current role.
+        // The report fails when the directory has no leader. A backup is then especially valuable,
+        // so the scheduler keeps its current role.
         let Ok(other) = self.report(state, false).await else { return Ok(state.other.is_none()) };
         if let Some(other) = other.as_ref().filter(|_| other != state.other) {
             notify(ScheduleEvent::StandingBy(other));

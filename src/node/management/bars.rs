@@ -92,7 +92,7 @@ impl Restricted {
     }
 }
 
-/// The version of the terms and the settings,  and whether there is a register.
+/// The version of the terms and the settings, and whether there is a register.
 type Basis = (u64, bool);
 
 /// What one node knows between two rounds.

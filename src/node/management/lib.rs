@@ -96,17 +96,17 @@ pub struct ListFilter {
     pub state: Option<proto::State>,
     /// If this is not empty, only those of these owners.
     pub owners: Vec<String>,
-    /// Whether `owners` is compared with the normal form of each campaign's owner. It needs feature level 5.
+    /// Whether `owners` is compared with the normal form of each campaign's owner.
     pub any_spelling: bool,
     /// Only those with this track.
     pub track: Option<String>,
     /// Only those whose name, display name or owner contains this lowercase text.
     pub search: Option<String>,
-    /// Only those in this phase. Nodes before feature level 4 ignore it.
+    /// Only those in this phase.
     pub phase: Option<CampaignPhase>,
     /// Whether the campaigns that carry opt-ins are listed too.
     pub with_opt_ins: bool,
-    /// Only those that need attention. A scan does not check this. It needs feature level 5.
+    /// Only those that need attention. A scan does not check this.
     pub needs_attention: bool,
 }
 

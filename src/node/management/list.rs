@@ -33,13 +33,13 @@ pub struct ListQuery {
     pub after: Position,
     /// The most campaigns of the page.
     pub limit: usize,
-    /// If set, all campaigns are read and ranked as of this time. It needs feature level 4.
+    /// If set, all campaigns are read and ranked as of this time.
     pub ranked_at_ms: Option<u64>,
-    /// The order of a ranked list. The default is that by plan, and the others need feature level 5.
+    /// The order of a ranked list. The default is that by plan.
     pub order: CampaignOrder,
-    /// Whether a ranked list begins with the highest values. It needs feature level 5.
+    /// Whether a ranked list begins with the highest values.
     pub descending: bool,
-    /// Whether a ranked list adds up its campaigns. It needs feature level 5.
+    /// Whether a ranked list adds up its campaigns.
     pub with_totals: bool,
     /// Whether shards that do not answer are left out. Otherwise they fail the list.
     pub may_miss_shards: bool,
@@ -169,7 +169,7 @@ impl Campaigns {
             return Part::default();
         };
         let v1::ReadCampaignsResponse { campaigns, ranks, total, totals, silent, .. } = response;
-        // Nodes before feature level 4 send no ranks.
+        // A list by name has no ranks.
         let ranked = campaigns.into_iter().zip(ranks.into_iter().chain(std::iter::repeat(0)));
         Part {
             shards: shards.into_iter().filter(|shard| !silent.iter().any(|silent| silent.shard == shard.0)).collect(),

@@ -191,7 +191,7 @@ impl Campaigns {
         self.shards.read_one(self.shards.shard_of(name), &Read::Pacing(name.to_owned()), deadline, local, remote).await
     }
 
-    /// The budget below which a cut of this campaign would surely be refused now, if it exists. It needs feature level 5.
+    /// The budget below which a cut of this campaign would surely be refused now, if it exists.
     pub async fn lowest_budget_micros(&self, name: &str, deadline: Instant) -> Result<Option<u64>, ReadError> {
         let read = Read::LowestBudget(name.to_owned());
         let local = || self.lowest_budget_here(name);

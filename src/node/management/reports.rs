@@ -24,7 +24,7 @@ pub struct CampaignView {
     pub open_allowances: u32,
     /// Why it does not deliver as planned; empty if it does.
     pub explanation: String,
-    /// What should have been billed by now. Nodes before feature level 4 do not send it.
+    /// What should have been billed by now.
     pub planned_micros: Option<u64>,
     /// Why somebody should look at it.
     pub attention: Option<Attention>,

@@ -83,7 +83,7 @@ pub struct Seen<'a> {
     pub stuck: &'a Stuck,
     /// Of the nodes that answered.
     pub catalogs: &'a BTreeMap<NodeId, CatalogLag>,
-    /// Of the nodes that answered; older programs don't.
+    /// Of the nodes that answered.
     pub conditions: &'a BTreeMap<NodeId, Condition>,
     /// One for each schedule whose next backup is overdue.
     pub overdue_backups: &'a [Remark],

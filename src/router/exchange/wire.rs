@@ -231,7 +231,6 @@ mod tests {
     fn qualities_travel_only_to_a_cell_that_has_other_ones() {
         let of = |factor| Qualities::from_iter([(7, Quality { factor, excess_skips: 0.25, is_inherited: false })]);
         let neutral = Qualities::default();
-        // A node of feature level 4 sends no digest, which reads as neutral qualities.
         for (leader, cell, travels) in [
             (of(0.5), of(0.5), false),
             (of(0.5), of(0.6), true),

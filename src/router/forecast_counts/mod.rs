@@ -123,7 +123,7 @@ impl Counters {
         })
     }
 
-    /// Counts a request for offers or slots, if it is sampled.
+    /// Counts a request, if it is sampled.
     #[inline]
     pub fn count(&self, request: &Request, is_overloaded: bool) {
         if self.rows_max == 0 {

@@ -1,6 +1,6 @@
 //! Exchanges quotes for placements.
 //!
-//! A claim takes an ordinary token, so allowances and frequency caps work as they do for slots. The node first tries its
+//! A claim takes an ordinary token, so allowances and frequency caps work as they do for a slate. The node first tries its
 //! own cell and then asks the shard's leader. While the leader expects an allowance, the node repeats both steps until
 //! the deadline. It never repeats a call whose answer was lost, because that call may have taken a token.
 

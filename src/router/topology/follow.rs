@@ -247,7 +247,6 @@ impl Follower {
             if self.snapshot.len() + message.listed.len() > CAMPAIGNS_MAX {
                 return Received::Gap;
             }
-            // Older programs give the full index only in the last part.
             if message.complete && message.index < self.known_index {
                 return Received::Outdated;
             }

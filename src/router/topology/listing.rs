@@ -36,8 +36,7 @@ pub(crate) fn listed(cell: &Cell, settings: &CellSettings) -> ListedCampaign {
     }
 }
 
-/// Settings and weights of a listed campaign. One from a node of feature level 2 has no settings: it counts as paused
-/// here, and is scored on the node that leads its shard.
+/// Settings and weights of a listed campaign.
 pub(crate) fn view(campaign: ListedCampaign) -> View {
     let ListedCampaign { mut tracks, mut surfaces, markets, .. } = campaign;
     tracks.truncate(LIST_MAX);

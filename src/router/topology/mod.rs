@@ -92,8 +92,8 @@ impl Topology {
         Arc::new(Self { me, host, shards, catalog, links, clock, metrics, watching, watchers, witnesses, ready })
     }
 
-    /// The latest stamps of a shard that this node watches at another node. They are `None` while it watches none, or
-    /// if that node has an older program. Only a read then shows whether something has changed.
+    /// The latest stamps of a shard that this node watches at another node. They are `None` while it watches none.
+    /// Only a read then shows whether something has changed.
     pub fn stamps(&self, shard: ShardId) -> Option<Stamps> {
         self.watching.stamps(shard)
     }

@@ -122,7 +122,7 @@ fn offer_fault(request: &ScoreRequest, offer: &Offer, spec: Option<&CampaignSpec
     ])
 }
 
-/// A track `is_organic` if the request gives a slate length, and the track is in that slate without promotion.
+/// A track `is_organic` if it is in the slate without promotion.
 fn slate_fault(offer: &Offer, is_organic: bool) -> Option<&'static str> {
     let Offer { protects, score, price_micros, ref quote, .. } = *offer;
     first([

@@ -52,19 +52,17 @@ const RARE_SETTINGS: (&str, &[&str]) = (
 const RARE_OPTIONS: [&str; 5] = ["token", "timeout", "request-id", "slate-size", "measures-lift"];
 /// Commands, each with further options that are rare in it.
 const RARE_BY_COMMAND: [(&str, &[&str]); 2] = [
-    ("score", &["dry-run", "arm", "slots", "cutoff", "hold"]),
+    ("score", &["dry-run", "arm", "cutoff"]),
     (
         "simulate",
         &[
             "speed",
             "known-week",
             "rescale",
-            "slots",
             "reports",
             "disliked",
             "edits",
             "odd-input",
-            "withhold-length",
             "unprotected",
             "situation",
             "listener-scale",

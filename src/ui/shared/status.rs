@@ -79,7 +79,6 @@ pub fn listener_cost(surface: &SurfaceCost) -> [String; 5] {
     });
     let effect = match (surface.limit > 0.0, surface.is_limiting, opt_ins) {
         (false, ..) => String::new(),
-        _ if surface.slates == 0.0 => "none, because no request has a slate length".into(),
         (true, false, opt_ins) => opt_ins.unwrap_or_else(|| "not reached".into()),
         (true, true, None) => "lowers boosts".into(),
         (true, true, Some(opt_ins)) => format!("lowers boosts, and {opt_ins}"),

@@ -87,7 +87,7 @@ impl Wording {
         if path == "spec" { why.to_owned() } else { format!("{}: {why}", self.name(path).as_deref().unwrap_or(path)) }
     }
 
-    /// Why a record of an import has failed. Of a node before feature level 5, only the text is known.
+    /// Why a record of an import has failed.
     pub fn import_failure(&self, failure: &ImportFailure) -> String {
         let invalid: Vec<String> =
             failure.violations.iter().map(|v| self.violation(&v.field, &v.description)).collect();

@@ -39,7 +39,7 @@ const SETTING: &str = "token_keys";
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for a step; the next check tries again.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most keys of a cluster without late windows. Programs before feature level 4 accept no more.
+/// The most keys of a cluster without late windows.
 const PLAIN_KEYS_MAX: usize = 4;
 
 /// Lifetimes of keys.

@@ -209,12 +209,3 @@ pub fn explanation(of_node: &str, pace: Option<Pace>) -> String {
         _ => of_node.to_owned(),
     }
 }
-
-/// The share of its plan that a running campaign has delivered. It is infinite for any other campaign, and for one
-/// whose plan has not reached its first delivery yet.
-pub fn share_of_plan(campaign: &Campaign) -> f64 {
-    let (delivered, planned) = progress(campaign);
-    let price = campaign.spec.as_ref().map_or(0, |spec| spec.price_micros);
-    let is_due = campaign.phase() == CampaignPhase::Running && planned >= price.max(1);
-    if is_due { delivered as f64 / planned as f64 } else { f64::INFINITY }
-}

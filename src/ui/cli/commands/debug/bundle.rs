@@ -99,8 +99,7 @@ async fn reach(common: &Common, missing: &mut Missing) -> anyhow::Result<Vec<Rea
         let info = missing.note(&format!("the node at {address}"), info);
         reached.extend(info.map(|info| Reached { address, client, info }));
     }
-    // Programs below feature level 4 name no roles.
-    let lacks_role = |node: &Reached| !node.info.roles.is_empty() && !node.info.roles.contains(&Role::Operator.into());
+    let lacks_role = |node: &Reached| !node.info.roles.contains(&Role::Operator.into());
     match first_failure {
         Some(failure) if reached.is_empty() => Err(failure.into()),
         _ if reached.iter().any(lacks_role) => {

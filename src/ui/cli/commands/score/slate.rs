@@ -58,9 +58,8 @@ mod tests {
             (true, true, "seed".into())
         );
         for (scored, expected) in [
-            (ScoreRequest { slate_length: 0, ..plain.clone() }, "Add --slate-length"),
             (ScoreRequest { dry_run: true, ..plain.clone() }, "cannot be combined with --dry-run"),
-            (ScoreRequest { slots: 1, ..plain }, "cannot be combined with --slots"),
+            (ScoreRequest { slots: 1, ..plain }, "slots, which no longer exist"),
         ] {
             let failure = request(scored, false, Vec::new()).expect_err(expected);
             assert!(failure.message().contains(expected), "{}", failure.message());
