@@ -61,13 +61,7 @@ impl Router {
         };
         self.decision_log.add(query.listener, Record::Decision(record));
         for (offer, placement) in &claimed {
-            self.log_claim(
-                &offer.quote,
-                offer_id(&offer.quote, id_seed),
-                placing.claim.options,
-                ClaimStatus::Placed,
-                Some(placement),
-            );
+            self.log_claim(&offer.quote, id_seed, placing.claim.options, ClaimStatus::Placed, Some(placement));
         }
     }
 }

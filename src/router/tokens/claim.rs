@@ -24,7 +24,6 @@ use tokio::time::{Duration, Instant};
 
 use super::{
     history::{history_for_peer, history_from_peer, history_of},
-    log_records::offer_id,
     mint::Token,
 };
 use crate::funnel::Surface;
@@ -111,7 +110,7 @@ impl Router {
             let result = &results[position];
             self.topology.metrics.claim(result.status());
             if self.decision_log.is_read() {
-                self.log_claim(quote, offer_id(quote, 0), options, result.status(), result.placement.as_ref());
+                self.log_claim(quote, 0, options, result.status(), result.placement.as_ref());
             }
         }
         repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());

@@ -7,11 +7,12 @@ use super::claim::ClaimOptions;
 use crate::{decision_log::Record, router::Router};
 
 impl Router {
-    /// Logs the result of a claim, if its listener is sampled. An expired or damaged quote has no record.
+    /// Logs the result of a claim, if its listener is sampled. An expired or damaged quote has no record. See
+    /// [`offer_id`] for `id_seed`.
     pub(crate) fn log_claim(
         &self,
         signed: &[u8],
-        offer_id: String,
+        id_seed: u64,
         options: ClaimOptions,
         status: ClaimStatus,
         placement: Option<&v1::Placement>,
@@ -23,7 +24,7 @@ impl Router {
         let (allowance, sequence) = token.map_or((0, 0), |token| (token.number, token.sequence));
         let record = ClaimRecord {
             at_ms: self.topology.clock.now_ms(),
-            offer_id,
+            offer_id: offer_id(signed, id_seed),
             listener: String::new(),
             campaign: self.cell_of(&quote).map(|cell| String::from(&*cell.view().settings.name)).unwrap_or_default(),
             incarnation: quote.incarnation,
