@@ -1,4 +1,4 @@
-//! Compares this program with the released ones on ordinary files and commands. `tests/data/corpus/README.md` describes
+//! Compares this program with the previous release on ordinary files and commands. `tests/data/corpus/README.md` describes
 //! the cases, the recorded answers and the lists of corrected results.
 
 mod cases;

@@ -1,14 +1,8 @@
-//! Scripts that were written for a released program keep working. `tests/data/released` records the options, defaults
-//! and exit codes of the releases. This program may add to them. It removes or changes only what `breaks.txt` lists there.
+//! Scripts that were written for the previous release keep working. `tests/data/released` records the options, defaults
+//! and exit codes of that release. This program may add to them. It removes or changes only what `breaks.txt` lists there.
 //!
 //! If one of these tests fails by accident, change the program back. The records are never generated again.
 
-#[path = "../released_clients/version_0_5.rs"]
-mod version_0_5;
-#[path = "../released_clients/version_0_6.rs"]
-mod version_0_6;
-#[path = "../released_clients/version_0_7.rs"]
-mod version_0_7;
 #[path = "../released_clients/version_0_8.rs"]
 mod version_0_8;
 
@@ -32,8 +26,6 @@ use crate::{
 };
 
 const ANDANTE: &str = env!("CARGO_BIN_EXE_andante");
-/// The first level whose options are recorded.
-const FIRST_LEVEL: u32 = 4;
 /// The fact that an option has no default value.
 const NO_DEFAULT: &str = "no-default";
 
@@ -156,33 +148,36 @@ fn built(mut command: clap::Command) -> clap::Command {
 #[test]
 fn every_released_command_and_option_keeps_its_names_default_and_variables() {
     let command = built(andante_cli::command(""));
-    let mut broken = BTreeSet::new();
-    for level in FIRST_LEVEL..=RELEASED_LEVEL {
-        let name = format!("level-{level}.options.txt");
-        // Only the program of a level can write that level's listing, and only once.
-        if level == FEATURE_LEVEL && !record(&name).exists() && std::env::var_os("ANDANTE_GENERATE").is_some() {
-            fs::write(record(&name), listing(&command, "andante")).expect("writes");
-        }
-        broken.extend(broken_promises(&command, &read_record(&name)));
+    let name = format!("level-{RELEASED_LEVEL}.options.txt");
+    // Only the program of a level can write that level's listing, and only once.
+    if RELEASED_LEVEL == FEATURE_LEVEL && !record(&name).exists() && std::env::var_os("ANDANTE_GENERATE").is_some() {
+        fs::write(record(&name), listing(&command, "andante")).expect("writes");
     }
+    let broken = BTreeSet::from_iter(broken_promises(&command, &read_record(&name)));
     let listed = read_record("breaks.txt");
     let intended = listed.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     assert_eq!(broken, intended.map(str::to_owned).collect(), "the breaks differ from the intended ones");
 }
 
 #[test]
-fn the_help_and_the_completions_offer_the_new_names() {
-    let text = |line: &str| {
-        String::from_utf8(Command::new(ANDANTE).args(line.split(' ')).output().expect("runs").stdout).expect("text")
-    };
-    for (line, new, old) in [
-        ("cluster --help", "  rebalance ", "  apply "),
-        ("cluster apply --help", "andante cluster rebalance", "andante cluster apply"),
-        ("campaign create --help", "--hold <TIME>", "--hold-ms"),
-        ("completions bash", "--min-stream ", "--min-stream-ms"),
+fn a_deleted_command_or_option_is_wrong_usage() {
+    let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));
+    for (line, expected) in [
+        ("backtest --trace trace.csv", "backtest"),
+        ("replay --trace trace.csv", "replay"),
+        ("owner set-credit north 1.00", "set-credit"),
+        ("cluster apply", "apply"),
+        ("campaign list --phase paused", "--phase"),
+        ("campaign list --timeout-ms 100", "--timeout-ms"),
+        ("simulate --live", "--live"),
+        ("bench --slots 5", "--slots"),
+        ("score --listener l --market SE --candidate t:1 --slate-length 1 --slots 1", "--slots"),
+        ("score --listener l --market SE --candidate t:1", "Add --slate-length"),
+        ("score --listener l --market SE --candidate t:1 --offers", "Add --slate-length"),
     ] {
-        let text = text(line);
-        assert!(text.contains(new) && !text.contains(old), "{line}");
+        let output = run(&cluster, line);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(USAGE.into()) && said.contains(expected), "{line}: {said}");
     }
 }
 
@@ -215,7 +210,7 @@ fn a_listing_allows_additions_and_new_names_but_no_removal_or_change() {
 #[test]
 fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_defaults() {
     let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1));
-    let bench = json_of(&cluster, "bench --rate 1 --seconds 1 --warm-up 0 --campaigns 20 --timeout-ms 60000");
+    let bench = json_of(&cluster, "bench --rate 1 --seconds 1 --warm-up 0 --campaigns 20 --timeout 60s");
     let checked = json_of(&cluster, "node --check");
     let values = checked["values"].as_array().expect("a list").iter();
     let configuration: Value = values.map(|it| (it["key"].as_str().expect("a key"), it["value"].clone())).collect();
@@ -241,7 +236,8 @@ fn the_configuration_new_campaigns_and_the_benchmark_keep_their_released_default
     let keys = released["configuration"].as_object().expect("keys").keys();
     keys.for_each(|key| assert!(configuration.get(key).is_some(), "the configuration key {key} is gone"));
 
-    contains(&bench, &json!({"flow": "offers", "lists": "packed"}), "bench");
+    // Version 0.9.0 measures the recommended flow by default.
+    contains(&bench, &json!({"flow": "slate", "lists": "packed"}), "bench");
     let beside_a_campaign = run(&cluster, "bench");
     let said = String::from_utf8_lossy(&beside_a_campaign.stderr);
     assert!(beside_a_campaign.status.code() == Some(4) && said.contains("other campaigns, such as \"a\""), "{said}");
@@ -294,24 +290,6 @@ fn the_program_and_its_node_name_their_version_level_and_commit() {
 
 #[test]
 fn a_program_for_the_released_rust_client_still_works() {
-    let desk = Desk::for_released_clients();
-    tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_5::run(&desk.0.addresses()[0]));
-}
-
-#[test]
-fn a_program_for_the_additions_of_the_rust_client_0_6_still_works() {
-    let desk = Desk::for_released_clients();
-    tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_6::run(&desk.0.addresses()[0]));
-}
-
-#[test]
-fn a_program_for_the_additions_of_the_rust_client_0_7_still_works() {
-    let desk = Desk::for_released_clients();
-    tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_7::run(&desk.0.addresses()[0]));
-}
-
-#[test]
-fn a_program_for_the_additions_of_the_rust_client_0_8_still_works() {
     let desk = Desk::for_released_clients();
     tokio::runtime::Runtime::new().expect("a runtime").block_on(version_0_8::run(&desk.0.addresses()[0]));
 }

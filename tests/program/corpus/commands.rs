@@ -11,13 +11,13 @@ use super::{
     node::{Node, string},
     records::check,
 };
-use crate::common::{files, repository};
+use crate::common::files;
 
 const SUITE: &str = "commands";
-const SCORE: &str = "score --listener anna --market SE --candidate hit:1";
+const SCORE: &str = "score --listener anna --market SE --candidate a:1,b:1,c:1,d:1,e:1,hit:0.999 --slate-length 5";
 /// Each placeholder, with the command and its options that give a new value, and the value's place in the result.
 const PLACEHOLDERS: [(&str, &str, &str, &str); 3] = [
-    ("{token}", SCORE, "--slots 1", "/placements/0/token"),
+    ("{token}", SCORE, "--build-slate", "/tracks/4/placement/token"),
     ("{quote}", SCORE, "--offers", "/offers/0/quote"),
     ("{access}", "access token create spare", "--role score", "/access_token/id"),
 ];
@@ -54,7 +54,7 @@ fn answer(node: &Node, line: &str, remark: &str) -> String {
 #[test]
 fn commands_keep_their_released_exit_codes_and_json_keys() {
     let mut node = Node::start();
-    for file in files(&path(SUITE, "files")).into_iter().chain([repository("tests/data/trace.csv")]) {
+    for file in files(&path(SUITE, "files")) {
         let name = file.file_name().expect("a name").to_string_lossy();
         node.write(&name, &std::fs::read(&file).expect("reads"));
     }

@@ -12,7 +12,8 @@ use super::{
 
 /// A log has the placeholders `<1>` to `<4>` for its tokens.
 const TOKENS_PER_CASE: usize = 4;
-const SLOTS_MAX: usize = 20;
+/// The tracks that are placed in one slate.
+const SLATE_LENGTH: usize = 20;
 const READ_FEED: &str = "feed read corpus --all-outcomes";
 
 /// Returns a token for each of the tracks `t0`, `t1` and so on. The track of a feed row thus identifies its token.
@@ -22,13 +23,15 @@ fn place(node: &Node, count: usize) -> Vec<String> {
     node.run(&format!("{create} --track {}", tracks.join(",")));
     let mut tokens = BTreeMap::new();
     until("a placement of each track", || {
-        let missing = tracks.iter().filter(|track| !tokens.contains_key(*track)).take(SLOTS_MAX);
-        let candidates = Vec::from_iter(missing.map(|track| format!("{track}:1")));
-        let slots = candidates.len();
-        let candidates = candidates.join(",");
-        let reply = node.run(&format!("score --listener anna --market SE --slots {slots} --candidate {candidates}"));
-        for placement in items(&reply.result()["placements"]) {
-            tokens.insert(string(&placement["track_id"]).to_owned(), string(&placement["token"]).to_owned());
+        let missing = tracks.iter().filter(|track| !tokens.contains_key(*track)).take(SLATE_LENGTH);
+        let mut candidates = Vec::from_iter((0..SLATE_LENGTH).map(|rank| format!("unpromoted-{rank}:1")));
+        candidates.extend(missing.map(|track| format!("{track}:0.999")));
+        let score = format!("score --listener anna --market SE --build-slate --slate-length {SLATE_LENGTH}");
+        let reply = node.run(&format!("{score} --candidate {}", candidates.join(",")));
+        for track in items(&reply.result()["tracks"]) {
+            if let Some(token) = track["placement"]["token"].as_str() {
+                tokens.insert(string(&track["track_id"]).to_owned(), token.to_owned());
+            }
         }
         (tokens.len() == count).then_some(())
     });

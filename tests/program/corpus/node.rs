@@ -44,7 +44,7 @@ impl Node {
         cluster.until_healthy();
         let node = Self(cluster);
         if program_to_record().is_none() {
-            // The answers are compared under the settings with which the released programs gave them.
+            // The answers are compared under the settings with which the previous release gave them.
             node.run("cluster settings --set late_window_ms=0 --set listener_cost_limit=0 --set frequency_cap=0");
         }
         node

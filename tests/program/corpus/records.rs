@@ -1,6 +1,6 @@
-//! The files with the answers of the releases and with the corrected results.
+//! The files with the answers of the previous release and with the corrected results.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use super::{
     cases::{entries, path, text},
@@ -9,10 +9,7 @@ use super::{
 };
 use crate::{common::succeed, formats::RELEASED_LEVEL};
 
-/// The first level whose answers are recorded.
-const FIRST_LEVEL: u32 = 5;
-
-/// Compares the answers to a suite's cases with those of every release, or records them if a release has given them.
+/// Compares the answers to a suite's cases with those of the previous release, or records them if that release has given them.
 pub(super) fn check(suite: &str, answers: Vec<(String, String)>, fits: Fits) {
     if let Some(program) = program_to_record() {
         return record(suite, &program, &answers);
@@ -20,13 +17,9 @@ pub(super) fn check(suite: &str, answers: Vec<(String, String)>, fits: Fits) {
     let count = answers.len();
     let answers = Answers::from_iter(answers);
     assert_eq!(answers.len(), count, "two cases of {suite} have the same name");
-    let mut releases = BTreeMap::new();
-    for level in FIRST_LEVEL..=RELEASED_LEVEL {
-        let version = format!("0.{level}.0");
-        let recorded: Answers = entries(&text(suite, &format!("{version}.txt"))).map(case_and_answer).collect();
-        releases.insert(version, recorded);
-    }
-    let faults = faults(&answers, &releases, &corrections(suite), fits);
+    let version = format!("0.{RELEASED_LEVEL}.0");
+    let recorded: Answers = entries(&text(suite, &format!("{version}.txt"))).map(case_and_answer).collect();
+    let faults = faults(&answers, &recorded, &corrections(suite), fits);
     assert!(faults.is_empty(), "{suite}: tests/data/corpus/README.md says what to do.\n{}", faults.join("\n"));
 }
 
@@ -50,15 +43,8 @@ fn corrections(suite: &str) -> Vec<Correction> {
         let reason = paragraph.lines().next().and_then(|line| line.strip_prefix('#')).unwrap_or_default();
         for line in entries(paragraph) {
             assert!(!reason.trim().is_empty(), "{suite}/corrected.txt gives no reason for {line:?}");
-            let (versions, rest) = line.split_once(' ').expect("versions and a case");
-            let (case, answer) = case_and_answer(rest);
-            for version in versions.split(',') {
-                corrections.push(Correction {
-                    version: version.to_owned(),
-                    case: case.clone(),
-                    answer: answer.clone(),
-                });
-            }
+            let (case, answer) = case_and_answer(line);
+            corrections.push(Correction { case, answer });
         }
     }
     corrections
