@@ -8,7 +8,7 @@ use andante_campaign::proto;
 use andante_cluster::{env::Env, storage::memory::MemoryStores};
 use andante_router::SlateCall;
 use andante_server::node::{Node, NodeConfig};
-use andante_testkit::campaign;
+use andante_testkit::{campaign, slates};
 use andante_tools::{bench::Mix, load::Flow};
 use andante_virtual_time::{Inline, Pipes, SeededRng, VirtualClock};
 use dhat::HeapStats;
@@ -94,7 +94,9 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     // The queues of each shard grow in blocks of 14 KB, depending on the timing of its messages.
     config.shards = Some(1);
     let node = Node::start(env, config).await.expect("starts");
-    let mix = Mix { campaigns: CAMPAIGNS, ..Mix::standard("size", Flow::Slots) };
+    // Every campaign must bid, whatever its tracks cost the listeners.
+    slates::remove_cost_limit(&node).await;
+    let mix = Mix { campaigns: CAMPAIGNS, ..Mix::standard("size", Flow::Slate) };
     let _counting = dhat::Profiler::builder().testing().build();
 
     for CampaignSpec { name, track_ids, budget_micros, .. } in mix.specs(end_ms) {
@@ -106,7 +108,7 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
 
     // Each of them is a candidate some twenty times.
     for number in 0..CAMPAIGNS as u64 {
-        node.router().score(&mix.request(number), Instant::now() + PATIENCE).await;
+        slates::build(&node, &BuildSlateRequest::like(mix.request(number))).await;
     }
     until("every campaign has an actor", || metric(&node, "andante_running_actors") == CAMPAIGNS as u64).await;
     let granted = "andante_allowance_grants_total{status=\"granted\"}";
@@ -117,13 +119,13 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let before = HeapStats::get().total_blocks;
     let requests = 2 * CAMPAIGNS as u64;
     for number in 0..requests {
-        node.router().score(&mix.request(number), Instant::now() + PATIENCE).await;
+        slates::build(&node, &BuildSlateRequest::like(mix.request(number))).await;
     }
     let allocations = (HeapStats::get().total_blocks - before) / requests;
     assert!(allocations <= ALLOCATIONS_MAX, "{allocations} allocations for each request");
 
     for (candidates, limit) in SLATE_ALLOCATIONS_MAX {
-        let mix = Mix { candidates, promoted: candidates * 2 / 5, slate_length: 10, flow: Flow::Slate, ..mix.clone() };
+        let mix = Mix { candidates, promoted: candidates * 2 / 5, ..mix.clone() };
         let allocations = slate_allocations(&node, &mix, start_ms).await;
         assert!(allocations <= limit, "{allocations} allocations for a slate of {candidates} candidates");
     }

@@ -1,5 +1,7 @@
 //! How opt-ins share the listener cost that paid campaigns leave, and how they explain themselves.
 
+use std::collections::BTreeSet;
+
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
 use andante_base::settings::ClusterSettings;
 use andante_campaign::{
@@ -9,7 +11,8 @@ use andante_campaign::{
 use andante_server::node::Node;
 use andante_testkit::{
     campaign,
-    served::{Served, TIMEOUT, score_request, spec},
+    served::{Served, TIMEOUT, spec, without_candidates},
+    slates,
     trio::Trio,
 };
 use andante_virtual_time::wait_a_moment;
@@ -46,7 +49,7 @@ async fn set(node: &Node, change: impl Fn(&mut ClusterSettings) + Send + Sync) {
 fn request() -> v1::ScoreRequest {
     let tracks = [("a", 1.0), ("b", 0.9), ("c", 0.8), ("d", 0.7), ("e", 0.69), ("f", 0.6), ("g", 0.1)];
     let candidates = tracks.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
-    v1::ScoreRequest { offers: true, explain: true, slate_length: 4, candidates, ..score_request("", 0) }
+    v1::ScoreRequest { explain: true, slate_length: 4, candidates, ..without_candidates() }
 }
 
 /// The offers, with the protected tracks in capitals and with a tilde before those of opt-ins.
@@ -150,15 +153,11 @@ async fn the_report_of_an_opt_in_counts_the_tracks_that_paid_campaigns_displace(
 }
 
 #[tokio::test(start_paused = true)]
-async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leave() {
+async fn opt_ins_need_a_limit_and_take_only_what_paid_campaigns_leave() {
     let served = Served::start().await;
     let node = &*served.node;
     set(node, |settings| (settings.listener_cost_limit, settings.displaced_share_limit) = (0.5, 1.0)).await;
     let artist = opt_in(node, "defg").await;
-    let without_slate = v1::ScoreRequest { slate_length: 0, ..request() };
-    until_blocked(&served, &without_slate, &artist, (DeliveryCondition::BillableRequests, "no slate length")).await;
-    let response = node.router().score(&without_slate, deadline()).await;
-    assert_eq!((&*offers(&response), decision(&response, &artist, "e").reason()), ("", DecisionReason::NoSlateLength));
 
     // The ceiling rises to the boost cap, because no slate can reach this limit.
     let response = until(node, &request(), |response| offers(response) == "~D ~e ~f").await;
@@ -166,10 +165,9 @@ async fn opt_ins_need_a_slate_and_a_limit_and_take_only_what_paid_campaigns_leav
     assert_eq!(reasons, [DecisionReason::Organic, DecisionReason::Promoted, DecisionReason::BoostCap]);
     let promoted = decision(&response, &artist, "f");
     assert!(promoted.price_micros == 0 && (0.45..0.64).contains(&promoted.relevance_needed), "{promoted:?}");
-    let slots = v1::ScoreRequest { offers: false, slots: 1, ..request() };
-    let finished = until(node, &slots, |response| !response.placements.is_empty()).await;
-    assert!(["e", "f"].contains(&&*finished.placements[0].track_id), "{finished:?}");
-    assert!(finished.slate.contains(&"d".into()) && !finished.slate.contains(&"c".into()), "{finished:?}");
+    let finished = slates::build(node, &v1::BuildSlateRequest::like(request())).await;
+    let played = BTreeSet::from_iter(finished.tracks.iter().map(|track| &*track.track_id));
+    assert_eq!((played, finished.placements().count()), (["a", "d", "e", "f"].into(), 2), "{finished:?}");
     let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::OffersClaimed, "It shares")).await;
     let amounts = [explained.budget_micros, explained.planned_micros, explained.projected_micros];
     assert_eq!((amounts, explained.floor_factor), ([0; 3], Some(1.0)));
@@ -244,10 +242,8 @@ async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins
             |at: usize| if at < 4 { 1.0 - 0.01 * at as f64 } else { 0.6 + 0.001 * (number * at % 7) as f64 };
         let candidate = |(at, track): (usize, char)| v1::Candidate { track_id: track.into(), relevance: relevance(at) };
         let candidates = "abcdefghij".chars().enumerate().map(candidate).collect();
-        // Every third request has no slate length, and room for only two offers.
-        let (slate_length, slate_size) = if number % 3 == 0 { (0, 3) } else { (4, 0) };
-        let mut request = v1::ScoreRequest { candidates, slate_length, slate_size, ..request() };
-        // In another third, the paid campaigns leave room for the opt-ins.
+        let mut request = v1::ScoreRequest { candidates, ..request() };
+        // In every third request, the paid campaigns leave room for the opt-ins.
         request.candidates.retain(|candidate| number % 3 != 1 || !["e", "f"].contains(&&*candidate.track_id));
         node.router().score(&request, deadline()).await;
     }
@@ -255,10 +251,10 @@ async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins
     while decisions.len() < REQUESTS {
         decisions.extend(log.message().await.expect("no error").expect("a message").decisions);
     }
-    // The offers, their expected number and its variance, for paid bids without and with a slate and for opt-ins.
-    let mut sums = [[0.0_f64; 3]; 3];
+    // The offers, their expected number and its variance, for paid bids and for opt-ins.
+    let mut sums = [[0.0_f64; 3]; 2];
     for bid in decisions.iter().flat_map(|decision| &decision.bids) {
-        let kind = if opt_ins.contains(&bid.campaign) { 2 } else { usize::from(bid.cutoff.is_some()) };
+        let kind = usize::from(opt_ins.contains(&bid.campaign));
         let Some(p) = bid.probability else { continue };
         let figures = [f64::from(bid.reason() == DecisionReason::Promoted), p, p * (1.0 - p)];
         sums[kind].iter_mut().zip(figures).for_each(|(sum, figure)| *sum += figure);

@@ -66,10 +66,10 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
 #[tokio::test(start_paused = true)]
 async fn bad_input_is_refused_with_every_bad_field_and_changes_nothing() {
     let served = Served::start().await;
-    let mut score = score_request("t", 5);
+    let mut score = v1::ScoreRequest { slots: 5, ..score_request("t") };
     score.listener_id.clear();
-    score.candidates[0].track_id.clear();
-    assert_eq!(fields(served.score().score(score).await), ["listener_id", "candidates[0].track_id", "slots"]);
+    score.track_ids[0].clear();
+    assert_eq!(fields(served.score().score(score).await), ["listener_id", "track_ids[0]", "slots"]);
 
     assert_eq!(
         fields(served.outcome().report(v1::ReportRequest { events: vec![], ..Default::default() }).await),
@@ -305,7 +305,7 @@ async fn an_import_can_be_repeated_and_pages_lead_through_everything() {
 #[tokio::test(start_paused = true)]
 async fn what_the_transport_refuses_has_an_error_info_too() {
     let served = Served::start().await;
-    let mut large = score_request("t", 0);
+    let mut large = score_request("t");
     large.listener_id = "x".repeat(2 << 20);
     let (code, reason) = why(served.score().score(large).await);
     assert_eq!((code, reason.as_str()), (Code::OutOfRange, reason::MESSAGE_TOO_LARGE));
@@ -317,7 +317,7 @@ async fn what_the_transport_refuses_has_an_error_info_too() {
     let answer = grpc.unary(Request::new(v1::GetServerInfoRequest {}), path, codec).await;
     assert_eq!(why(answer), (Code::Unimplemented, reason::NO_SUCH_METHOD.into()));
 
-    let mut request = Request::new(score_request("t", 0));
+    let mut request = Request::new(score_request("t"));
     request.metadata_mut().insert("grpc-timeout", "soon".parse().unwrap());
     assert_eq!(fields(served.score().score(request).await), ["grpc-timeout"]);
     served.stop().await;

@@ -7,7 +7,7 @@ use andante_api::v1::{self, DecisionReason};
 use andante_router::peer::v1 as peer;
 use andante_server::node::Node;
 use andante_testkit::{
-    served::{Served, TIMEOUT, score_request, spec},
+    served::{Served, TIMEOUT, spec, without_candidates},
     slates,
 };
 use andante_virtual_time::wait_a_moment;
@@ -17,27 +17,20 @@ use tokio::time::Instant;
 const PROMOTED: [&str; 4] = ["p0", "p1", "p2", "p3"];
 const REQUESTS: usize = 150;
 
-async fn score(node: &Node, request: &v1::ScoreRequest) -> v1::ScoreResponse {
-    node.router().score(request, Instant::now() + TIMEOUT).await
+/// Asks for offers, or for a finished slate if `offers` is not set. Returns the promoted tracks with their scores.
+async fn promote(node: &Node, request: &v1::ScoreRequest) -> Vec<(String, f64)> {
+    if request.offers {
+        let response = node.router().score(request, Instant::now() + TIMEOUT).await;
+        return response.offers.into_iter().map(|offer| (offer.track_id, offer.score)).collect();
+    }
+    let placements = slates::placements(node, &v1::BuildSlateRequest::like(request.clone())).await;
+    placements.into_iter().map(|placement| (placement.track_id, placement.score)).collect()
 }
 
-/// A request for offers or a slot, with a slate length, with a cutoff or with neither. It has room for one winner.
-fn modes() -> Vec<v1::ScoreRequest> {
-    let mut modes = Vec::new();
-    for (offers, slots) in [(true, 0), (false, 1)] {
-        for (slate_length, cutoff) in [(4, 0.0), (4, 1.0), (0, 0.0)] {
-            let arm = modes.len() as u32 + 1;
-            modes.push(v1::ScoreRequest {
-                offers,
-                slate_length,
-                cutoff,
-                slate_size: 4,
-                arm,
-                ..score_request("", slots)
-            });
-        }
-    }
-    modes
+/// The requests for offers, for offers with a cutoff, and for a finished slate. Each has room for one winner.
+fn modes() -> [v1::ScoreRequest; 3] {
+    let mode = |arm, offers, cutoff| v1::ScoreRequest { offers, slate_length: 4, cutoff, arm, ..without_candidates() };
+    [mode(1, true, 0.0), mode(2, true, 1.0), mode(3, false, 0.0)]
 }
 
 /// Four tracks without a campaign and the promoted ones, in a random order.
@@ -66,7 +59,7 @@ async fn market(limit: f64, rng: &mut StdRng) -> Served {
     let track_ids = PROMOTED.map(String::from).into();
     served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: Some(0), ..spec("c") }).await;
     for _ in 0..REQUESTS {
-        score(&served.node, &drawn(&modes()[3], rng)).await;
+        promote(&served.node, &drawn(&modes()[2], rng)).await;
         wait_a_moment().await;
     }
     served
@@ -83,7 +76,7 @@ async fn logged_probabilities_add_up_to_the_promotions() {
         log.message().await.expect("records");
         for mode in modes() {
             for _ in 0..REQUESTS {
-                score(&served.node, &drawn(&mode, &mut rng)).await;
+                promote(&served.node, &drawn(&mode, &mut rng)).await;
             }
             let mut decisions = Vec::new();
             while decisions.len() < REQUESTS {
@@ -114,8 +107,8 @@ async fn the_probabilities_of_an_album_add_up_to_the_room_in_its_cap() {
     let mut rng = StdRng::seed_from_u64(4);
     // The first requests give the campaign its allowance and its throttle.
     for number in 0..2 * REQUESTS {
-        let request = v1::ScoreRequest { slate_size: 0, listener_id: number.to_string(), ..modes()[0].clone() };
-        score(&served.node, &shuffled(&request, [0.9; 4], &mut rng)).await;
+        let request = v1::ScoreRequest { listener_id: number.to_string(), ..modes()[0].clone() };
+        promote(&served.node, &shuffled(&request, [0.9; 4], &mut rng)).await;
         wait_a_moment().await;
     }
     let mut decisions = Vec::new();
@@ -139,10 +132,8 @@ async fn shuffling_the_candidates_changes_no_winner() {
             let mut winners = BTreeSet::new();
             for _ in 0..20 {
                 // The relevances differ by more than the random factor.
-                let response = score(&served.node, &shuffled(&mode, [0.6, 0.98, 0.85, 0.7], &mut rng)).await;
-                let offered = response.offers.into_iter().map(|offer| (offer.track_id, offer.score));
-                let placed = response.placements.into_iter().map(|placed| (placed.track_id, placed.score));
-                for (track_id, score) in offered.chain(placed) {
+                let request = shuffled(&mode, [0.6, 0.98, 0.85, 0.7], &mut rng);
+                for (track_id, score) in promote(&served.node, &request).await {
                     assert_eq!(score < 0.5, limit > 0.0, "the reply has a score of {score} under {limit}: {mode:?}");
                     winners.insert(track_id);
                 }
@@ -154,9 +145,9 @@ async fn shuffling_the_candidates_changes_no_winner() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_nodes_request_for_slots_meets_the_same_ceiling_in_any_order() {
+async fn another_nodes_request_meets_the_same_ceiling_in_any_order_and_gets_no_bids_in_a_deleted_form() {
     let served = market(0.0, &mut StdRng::seed_from_u64(3)).await;
-    let bids = |tracks: [(&str, f64); 3], slot_cutoff: f64| {
+    let bids = |tracks: [(&'static str, f64); 3], offers: bool, cutoff: Option<f64>| {
         let request = peer::ScoreRequest {
             market: b"SE".into(),
             placing: true,
@@ -165,17 +156,19 @@ async fn another_nodes_request_for_slots_meets_the_same_ceiling_in_any_order() {
             relevances: tracks.map(|(_, relevance)| relevance).into(),
             typical_relevance: 1.0,
             ceiling: 0.2,
-            slot_cutoff,
+            offers,
+            cutoff,
             ..Default::default()
         };
         let response = served.node.router().offers_for_peer(&request).expect("scores");
-        let mut bids: Vec<_> = response.scores.into_iter().zip(response.candidates).collect();
-        bids.sort_by(|one, other| other.0.total_cmp(&one.0));
-        bids.into_iter().map(|(_, at)| tracks[at as usize].0.to_owned()).collect::<Vec<_>>()
+        BTreeSet::from_iter(response.candidates.into_iter().map(|at| tracks[at as usize].0))
     };
     for tracks in [[("p0", 0.6), ("p1", 0.85), ("p2", 0.98)], [("p2", 0.98), ("p0", 0.6), ("p1", 0.85)]] {
-        assert_eq!(bids(tracks, 1.0), ["p2", "p1"]);
-        assert_eq!(bids(tracks, 0.0), ["p2", "p1", "p0"]);
+        assert_eq!(bids(tracks, true, Some(1.0)), ["p1", "p2"].into());
+        assert_eq!(bids(tracks, true, Some(0.55)), ["p0", "p1", "p2"].into());
+        // A node of the previous release can still ask for slots, or without a slate.
+        assert_eq!(bids(tracks, false, Some(1.0)), [].into());
+        assert_eq!(bids(tracks, true, None), [].into());
     }
     served.stop().await;
 }

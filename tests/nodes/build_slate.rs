@@ -6,7 +6,7 @@ use andante_api::{
     reason,
     v1::{self, BuildSlateRequest, BuildSlateResponse, slate_service_client::SlateServiceClient},
 };
-use andante_client::{Client, ClientConfig, HoldOut, RankRequest, Slate};
+use andante_client::{Client, ClientConfig, HoldOut, RankRequest};
 use andante_testkit::{
     campaign,
     served::{Served, TIMEOUT, fields, spec, why},
@@ -108,12 +108,16 @@ async fn the_node_holds_out_the_same_listeners_as_the_clients_and_both_groups_co
 async fn an_own_slate_keeps_its_order_and_its_pins() {
     let served = with_campaign().await;
     let radio = [("seed", 0.82), ("b", 0.9), ("a", 1.0), ("track-c", 0.8)];
+    let huge = [("seed", 100.0), ("b", 0.9), ("a", 1.0), ("track-c", 0.8)];
     let left_out = [("seed", 0.1), ("b", 0.9), ("a", 1.0), ("track-c", 0.8)];
     let diverse = [("b", 0.1), ("a", 1.0), ("y", 0.9), ("track-c", 0.8)];
     let odd = [("x", f64::NAN), ("b", 0.9), ("a", 0.85), ("a", 0.85), ("y", 0.83), ("z", 0.82), ("track-c", 0.8)];
     for (case, request, expected, cost) in [
         ("no pin", own(&radio, 3, &[]), &["track-c", "b", "a"][..], 0.02 / 2.72),
         ("a pinned seed", own(&radio, 3, &["seed"]), &["seed", "track-c", "a"], 0.1 / 1.9),
+        ("an unknown pin", own(&radio, 3, &["gone", "seed"]), &["seed", "track-c", "a"], 0.1 / 1.9),
+        ("a pin behind the slate", own(&radio, 3, &["track-c"]), &["track-c", "b", "a"], 0.02 / 2.72),
+        ("a huge relevance is no pin", own(&huge, 3, &[]), &["seed", "track-c", "a"], 0.1 / 101.9),
         ("only pins", own(&radio, 3, &["a", "b", "seed"]), &["seed", "b", "a"], 0.0),
         ("the ranker has left out a relevant track", own(&left_out, 3, &[]), &["seed", "b", "a"], 0.0),
         ("a better track costs nothing", own(&diverse, 2, &[]), &["track-c", "a"], 0.0),
@@ -132,11 +136,11 @@ async fn a_huge_relevance_neither_drops_its_track_nor_hides_the_cost_of_the_othe
     let served = with_campaign().await;
     for huge in [100.0, 1e6, 1e9, f64::INFINITY] {
         let request = sorted(&[CANDIDATES[0], CANDIDATES[1], ("seed", huge), CANDIDATES[2]], 3);
-        let slots = v1::ScoreRequest { offers: false, slots: 1, ..request.clone().into_score_request() };
+        let for_offers = request.clone().into_score_request();
         let slate = build(&served.channel, request).await.expect("builds");
-        let reply = served.score().score(slots).await.expect("scores").into_inner();
+        let reply = served.score().score(for_offers).await.expect("scores").into_inner();
         assert_eq!((ids(&slate.tracks), slate.tracks[0].relevance), (vec!["seed", "a", "track-c"], huge));
-        assert_eq!(reply.slate, ids(&slate.tracks));
+        assert!(reply.offers.iter().map(|offer| &offer.track_id).eq(["track-c"]), "{reply:?}");
         assert!(
             [slate.listener_cost, reply.listener_cost].iter().all(|cost| (cost - 0.05 / 1.9).abs() < 1e-12),
             "{huge}"
@@ -159,7 +163,6 @@ async fn invalid_fields_are_named() {
         (BuildSlateRequest { relevances: Vec::new(), ..request("anna") }, "relevances"),
         (request(""), "listener_id"),
         (BuildSlateRequest { pinned_track_ids: vec!["a".into()], ..request("anna") }, "pinned_track_ids"),
-        (own(&CANDIDATES, 2, &["a", "b"]), "pinned_track_ids[1]"),
         (with_history(&["c", "c"], &[1_800_000_000_000]), "history.times_ms"),
         (with_history(&["c", "c"], &[1_800_000_000_000, 1_800_000_000]), "history.times_ms[1]"),
         (with_history(&["Summer Hit"], &[1_800_000_000_000]), "history.campaigns[0]"),
@@ -170,30 +173,35 @@ async fn invalid_fields_are_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_client_gives_the_same_slate_as_with_two_calls_for_unusual_candidates() {
+async fn the_client_builds_a_slate_from_unusual_candidates() {
     let served = with_campaign().await;
     let client = Client::connect(caller_env(), ClientConfig::new([served.grpc.to_string()])).expect("is valid");
-    let many: Vec<_> = (0..600).map(|number| (format!("t{number}"), 0.5)).collect();
-    let unusual = [
-        vec![("a", 0.2), ("b", 2.0)],
-        vec![("n", f64::NAN), ("l", -2.0), ("m", -1.0)],
-        vec![("", 3.0)],
-        vec![("x", 1e9)],
-    ];
-    let unusual = unusual.map(|list| list.into_iter().map(|(id, relevance)| (id.to_owned(), relevance)).collect());
-    let shown = |slate: Slate| {
+    let names: Vec<String> = (0..600).map(|number| format!("t{number}")).collect();
+    let many: Vec<(&str, f64)> = names.iter().map(|name| (name.as_str(), 0.5)).collect();
+    // Each track is shown with its position in the request. The extra candidates come first.
+    for (extra, size, expected) in [
+        (&[][..], 0, &[][..]),
+        (&[], 1_000, &["1 a", "2 b", "0 track-c", "3 z"]),
+        (&[("a", 0.2), ("b", 2.0)], 2, &["1 b", "2 track-c promoted"]),
+        (&[("n", f64::NAN), ("l", -2.0), ("m", -1.0)], 2, &["4 a", "3 track-c promoted"]),
+        (&[("n", f64::NAN), ("l", -2.0), ("m", -1.0)], 6, &["4 a", "5 b", "3 track-c", "6 z", "2 m", "1 l"]),
+        (&[("", 3.0)], 2, &["0 ", "1 track-c promoted"]),
+        (&[("x", 1e9)], 2, &["0 x", "1 track-c promoted"]),
+        (&many, 2, &["601 a", "600 track-c promoted"]),
+    ] {
+        let request = RankRequest::new("anna", "radio", "SE", extra.iter().copied().chain(CANDIDATES));
+        let slate = client.build_slate(&request, size, &HoldOut::default()).await;
         assert!(slate.error.is_none(), "{slate:?}");
-        let tracks = slate.tracks.into_iter().chain(slate.displaced);
-        Vec::from_iter(tracks.map(|track| (track.candidate, track.track_id, track.offer.map(|offer| offer.owner))))
-    };
-    for extra in unusual.into_iter().chain([many]) {
-        let mut request = RankRequest::new("anna", "radio", "SE", CANDIDATES);
-        request.candidates.splice(..0, extra);
-        for size in [0, 2, 6, 1_000] {
-            let built = client.build_slate(&request, size, &HoldOut::default()).await;
-            assert_eq!(shown(built), shown(client.slate(&request, size, &HoldOut::default()).await));
+        let mut shown = Vec::new();
+        for track in &slate.tracks {
+            let mark = if track.offer.as_ref().is_some_and(|offer| offer.owner == "label") { " promoted" } else { "" };
+            shown.push(format!("{} {}{mark}", track.candidate, track.track_id));
         }
+        assert_eq!(shown, expected);
     }
+    let request = RankRequest::new("anna", "radio", "SE", many.iter().copied().chain(CANDIDATES));
+    let whole = client.build_slate(&request, 1_000, &HoldOut::default()).await;
+    assert_eq!((whole.tracks.len(), whole.error.is_none()), (604, true));
     drop(client);
     served.stop().await;
 }

@@ -127,7 +127,7 @@ async fn the_next_best_campaign_gets_its_turn_and_each_node_measures_the_slates_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for_in_slates_offers_and_slots() {
+async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for_in_slates_and_offers() {
     let four = Four::start(Trio::start(1).await, [capped("a", 2), capped("b", 0)]).await;
     let tracks = [("x", 1.0), ("y", 0.99), ("z", 0.98), ("a-1", 0.9), ("a-2", 0.9), ("a-3", 0.9), ("b-1", 0.7)];
     for node in [0, BLIND] {
@@ -138,10 +138,6 @@ async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for_in_slates_of
             let router = four.trio.node(node).router();
             let reply = router.score(&asked("offers").into_score_request(), four.trio.deadline()).await;
             assert_eq!(String::from_iter(reply.offers.into_iter().map(|offer| offer.campaign)), expected);
-            // Slots do not wait for the allowance that replaces a used one.
-            sleep(Duration::from_millis(200)).await;
-            let slots = v1::ScoreRequest { offers: false, slots: 3, ..asked("slots").into_score_request() };
-            assert_eq!(router.score(&slots, four.trio.deadline()).await.placements.len(), expected.len());
         }
     }
 }
@@ -170,16 +166,14 @@ async fn with_a_history_any_node_applies_the_cap_takes_its_own_tokens_and_stores
 }
 
 #[tokio::test(start_paused = true)]
-async fn slots_without_a_history_still_get_tokens_on_a_node_that_holds_an_allowance_for_histories() {
+async fn slates_without_a_history_still_get_tokens_on_a_node_that_holds_an_allowance_for_histories() {
     let four = Four::start(Trio::start(1).await, [capped("a", 2)]).await;
     let mut placed = 0;
-    // The leader's first allowance has long expired when the slots begin.
+    // The leader's first allowance has long expired when the slates without a history begin.
     for second in 0..120 {
         four.build(BLIND, request("anna", &ONE_TRACK, 1, heard(&[]))).await;
         if second >= 100 {
-            let asked = request(&format!("listener-{second}"), &ONE_TRACK, 1, None).into_score_request();
-            let slots = v1::ScoreRequest { offers: false, slots: 1, ..asked };
-            placed += four.trio.node(BLIND).router().score(&slots, four.trio.deadline()).await.placements.len();
+            placed += usize::from(four.token(BLIND, &format!("listener-{second}")).await.is_some());
         }
         sleep(Duration::from_secs(1)).await;
     }
@@ -191,22 +185,17 @@ async fn a_claim_counts_its_own_tokens_in_the_history_also_at_the_leader() {
     let four = Four::start(Trio::start(1).await, [capped("a", 2)]).await;
     for node in [BLIND, four.trio.leader("a").expect("a leader")] {
         let router = four.trio.node(node).router();
-        let asked = request("anna", &[("a-1", 1.0), ("a-2", 1.0), ("a-3", 1.0)], 0, heard(&[1_000]));
-        let offers = router.score(&asked.into_score_request(), four.trio.deadline()).await.offers;
-        let quotes = offers.into_iter().map(|offer| offer.quote).collect();
+        // One response has no more offers than the cap has room for.
+        let mut quotes = Vec::new();
+        for track in ["a-1", "a-2", "a-3"] {
+            let asked = request("anna", &[("x", 1.0), (track, 0.9)], 1, heard(&[1_000]));
+            let offers = router.score(&asked.into_score_request(), four.trio.deadline()).await.offers;
+            quotes.extend(offers.into_iter().map(|offer| offer.quote));
+        }
         let claim = v1::ClaimRequest { quotes, history: heard(&[1_000]), ..Default::default() };
         let results = router.claim(&claim, four.trio.deadline()).await;
         let count = |status| results.iter().filter(|result| result.status() == status).count();
         assert_eq!((count(ClaimStatus::Placed), count(ClaimStatus::FrequencyCap)), (1, 2), "node {node}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cluster_that_is_not_upgraded_counts_by_itself_and_says_so() {
-    let four = Four::start(Trio::of_level(7, 1, Settings::default()).await, [capped("a", 1)]).await;
-    for expected in ["a", ""] {
-        let slate = four.build(0, request("anna", &ONE_TRACK, 1, heard(&[]))).await;
-        assert_eq!((&*campaigns(&slate), slate.used_history), (expected, false));
     }
 }
 

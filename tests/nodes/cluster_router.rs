@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, task::Poll, time::Duration};
 
-use andante_actor::shard::Role;
+use andante_actor::{cell::LEADER_SILENCE_MS, shard::Role};
 use andante_api::v1::{
-    ClusterHealth, GetClusterStatusResponse, MissingReason, OutcomeStatus, ScoreResponse,
+    BuildSlateRequest, ClusterHealth, Coverage, GetClusterStatusResponse, MissingReason, OutcomeStatus,
     score_service_client::ScoreServiceClient,
 };
-use andante_base::{feature::HOLDERS, settings::Settings};
+use andante_base::settings::Settings;
 use andante_campaign::{
     proto::{self, State},
     token::campaign_key,
@@ -16,6 +16,7 @@ use andante_campaign::{
 use andante_cluster::{ShardId, host::Leadership};
 use andante_management::ListQuery;
 use andante_router::peer::v1::{ScoreRequest, router_service_client::RouterServiceClient};
+use andante_server::node::Node;
 use andante_testkit::{
     campaign::spec,
     slates,
@@ -30,10 +31,24 @@ use tonic_types::StatusExt as _;
 
 const SHARDS: u32 = 6;
 
-/// A cluster of nodes that ask the leaders of shards for offers, as those of feature level 2 do: while it is upgraded,
-/// new programs do so, too.
-async fn older(settings: Settings) -> Trio {
-    Trio::of_level(HOLDERS - 1, SHARDS, Settings { tick_ms: 20, ..settings }).await
+/// A cluster that has run long enough for [`forget_leaders`].
+async fn aged(settings: Settings) -> Trio {
+    let trio = Trio::with(SHARDS, Settings { tick_ms: 20, ..settings }).await;
+    tokio::time::sleep(Duration::from_millis(LEADER_SILENCE_MS + 1)).await;
+    trio
+}
+
+/// Makes a node forget its leaders' recent answers. Until the next ones arrive, it asks the leaders for their bids.
+fn forget_leaders(node: &Node) {
+    for shard in node.shards().filter(|shard| !shard.local.hosts_actors()) {
+        shard.local.follow(0);
+    }
+}
+
+/// A request for a slate, which the tracks of all these campaigns just miss.
+fn request_for_all(names: &[String]) -> BuildSlateRequest {
+    let tracks: Vec<String> = names.iter().map(|name| format!("track-{name}")).collect();
+    slates::request(&tracks.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Names of campaigns, at least one per shard.
@@ -107,22 +122,20 @@ async fn every_node_scores_settles_writes_and_reads_what_the_others_lead() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
-    let trio = older(Settings::default()).await;
+    let trio = aged(Settings::default()).await;
     let names = names(&trio);
     create(&trio, &names).await;
     let victim = trio.leader(&names[0]).expect("it has a leader");
     let asked = (victim + 1) % NODES;
     trio.place(asked, &names[0]).await;
-    let mut all = request(&names[0], 0);
-    for name in &names[1..] {
-        all.candidates.extend(request(name, 0).candidates);
-    }
+    let all = request_for_all(&names).into_score_request();
     let led: BTreeSet<u32> = names
         .iter()
         .filter(|name| trio.leader(name) == Some(victim))
         .map(|name| trio.node(0).host().shard_of(campaign_key(name)).0)
         .collect();
     trio.wires.isolate(victim, (0..NODES).filter(|i| *i != victim));
+    forget_leaders(trio.node(asked));
     let deadline = Instant::now() + Duration::from_millis(100);
     let reply = trio.node(asked).router().score(&all, deadline).await;
     assert!(Instant::now() < deadline + Duration::from_secs(1), "it does not wait for the silent one");
@@ -134,6 +147,7 @@ async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
 
     // The others elect a leader, and are complete again without the silent one.
     loop {
+        forget_leaders(trio.node(asked));
         let reply = trio.node(asked).router().score(&all, Instant::now() + Duration::from_secs(1)).await;
         if reply.coverage.expect("coverage").missing.is_empty() {
             break;
@@ -207,15 +221,15 @@ fn led_by(trio: &Trio, node: Position, names: &[String]) -> BTreeSet<u32> {
 }
 
 /// The shards that a reply lacks, all for this reason.
-fn missing(reply: &ScoreResponse, reason: MissingReason) -> BTreeSet<u32> {
-    let missing = &reply.coverage.as_ref().expect("coverage").missing;
+fn missing(coverage: Option<&Coverage>, reason: MissingReason) -> BTreeSet<u32> {
+    let missing = &coverage.expect("coverage").missing;
     assert!(missing.iter().all(|missing| missing.reason() == reason), "{missing:?}");
     missing.iter().map(|missing| missing.shard).collect()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named() {
-    let trio = older(Settings::default()).await;
+    let trio = aged(Settings::default()).await;
     let names = names(&trio);
     create(&trio, &names).await;
     trio.until("each shard has a leader for good", |trio| {
@@ -228,58 +242,63 @@ async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named()
         trio.place(asked, name).await;
     }
     let router = trio.node(asked).router();
-    let one = request(&names[0], 0);
+    let one = request(&names[0]);
     // A request that is no longer polled keeps its permit among the concurrent requests to the other node.
     let mut waiting = Vec::new();
     let mut asks = 0..10_000;
     let refused = loop {
         asks.next().expect("what is asked at once is bounded");
+        forget_leaders(trio.node(asked));
         let mut score = Box::pin(router.score(&one, trio.deadline()));
         match futures::poll!(&mut score) {
             // If this thread pauses within the poll, the other node has time to answer.
-            Poll::Ready(reply) if missing(&reply, MissingReason::Overloaded).is_empty() => {}
+            Poll::Ready(reply) if missing(reply.coverage.as_ref(), MissingReason::Overloaded).is_empty() => {}
             Poll::Ready(reply) => break reply,
             Poll::Pending => waiting.push(score),
         }
     };
     let busy_shards = led_by(&trio, busy, &names);
-    assert_eq!(missing(&refused, MissingReason::Overloaded), BTreeSet::from([shard_of(&trio, &names[0]).0]));
-    let mut all = request(&names[0], 1);
-    for name in &names[1..] {
-        all.candidates.extend(request(name, 0).candidates);
-    }
+    assert_eq!(
+        missing(refused.coverage.as_ref(), MissingReason::Overloaded),
+        BTreeSet::from([shard_of(&trio, &names[0]).0])
+    );
+    let all = request_for_all(&names);
     let served = async {
         loop {
-            let reply = router.score(&all, trio.deadline()).await;
-            assert_eq!(missing(&reply, MissingReason::Overloaded), busy_shards);
-            if let Some(placement) = reply.placements.into_iter().next() {
-                return placement;
+            forget_leaders(trio.node(asked));
+            let reply = slates::build(trio.node(asked), &all).await;
+            assert_eq!(missing(reply.coverage.as_ref(), MissingReason::Overloaded), busy_shards);
+            if let Some(placement) = reply.placements().next() {
+                return placement.clone();
             }
+            wait_a_moment().await;
         }
     };
     let placement = tokio::time::timeout(PATIENCE, served).await.expect("the others are served");
     assert!(!busy_shards.contains(&shard_of(&trio, &placement.campaign).0));
     drop(waiting);
-    let reply = router.score(&all, trio.deadline()).await;
-    assert!(missing(&reply, MissingReason::Overloaded).is_empty(), "there is room again");
+    forget_leaders(trio.node(asked));
+    let reply = slates::build(trio.node(asked), &all).await;
+    assert!(missing(reply.coverage.as_ref(), MissingReason::Overloaded).is_empty(), "there is room again");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_counts_them() {
-    let trio = older(Settings { max_scores_in_flight: 1, ..Settings::default() }).await;
+    let trio = aged(Settings { max_scores_in_flight: 1, ..Settings::default() }).await;
     let names = names(&trio);
     create(&trio, &names).await;
     let (name, slow) = steady(&trio, &names).await;
     let asked = (slow + 1) % NODES;
     let api = trio.serve(asked).await;
     let score = async || {
-        let mut request = Request::new(request(&name, 0));
+        let mut request = Request::new(request(&name));
         request.set_timeout(Duration::from_secs(20));
         ScoreServiceClient::new(api.channel.clone()).score(request).await
     };
     score().await.expect("there is room for one");
     // The admitted request waits for a node that does not answer.
     trio.wires.isolate(slow, (0..NODES).filter(|i| *i != slow));
+    forget_leaders(trio.node(asked));
     let mut scores: FuturesUnordered<_> = (0..16).map(|_| score()).collect();
     let mut answered = 0;
     let mut refused = 0;
@@ -304,7 +323,7 @@ async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_cou
 
 #[tokio::test(start_paused = true)]
 async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
-    let trio = older(Settings::default()).await;
+    let trio = aged(Settings::default()).await;
     let names = names(&trio);
     create(&trio, &names).await;
     let (name, from) = steady(&trio, &names).await;
@@ -348,8 +367,11 @@ async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
     let before = stale_routes(&trio).expect("it is counted");
     let node = trio.node(asked).clone();
     let deadline = trio.deadline();
-    let asks = request(&name, 0);
-    let scoring = tokio::spawn(async move { node.router().score(&asks, deadline).await });
+    let asks = request(&name);
+    let scoring = tokio::spawn(async move {
+        forget_leaders(&node);
+        node.router().score(&asks, deadline).await
+    });
     trio.until("it was told that its route is stale", |trio| stale_routes(trio) != Some(before.clone())).await;
     trio.wires.heal();
     let reply = scoring.await.expect("runs");

@@ -239,7 +239,7 @@ async fn when_only_one_side_uses_tls_the_client_learns_it_at_once() {
 #[tokio::test(start_paused = true)]
 async fn requests_may_be_compressed_and_are_answered_alike() {
     let served = Served::start().await;
-    let request = || score_request("t", 0);
+    let request = || score_request("t");
     let mut accepting = served.score().accept_compressed(Gzip);
     let plain = accepting.score(request()).await.expect("is answered");
     assert_eq!(plain.metadata().get("grpc-encoding"), None, "only who compresses pays for it");

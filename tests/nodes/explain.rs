@@ -8,6 +8,7 @@ use andante_api::v1::{
 use andante_base::settings::Settings;
 use andante_testkit::{
     served::{spec, why},
+    slates,
     trio::{NODES, PATIENCE, Trio, request},
 };
 use tonic::Code;
@@ -29,7 +30,7 @@ impl Case {
     fn new(name: &str) -> Self {
         Self {
             spec: v1::CampaignSpec { budget_micros: 1_000_000_000_000, frequency_cap: Some(0), ..spec(name) },
-            request: Some(v1::ScoreRequest { offers: true, ..request(name, 0) }),
+            request: Some(request(name)),
             claim: Some(0),
             report: (OutcomeKind::Stream, true),
         }
@@ -42,7 +43,7 @@ impl Case {
     async fn play(&self, trio: &Trio, node: usize) {
         let (router, Some(request)) = (trio.node(node).router(), &self.request) else { return };
         let reply = router.score(request, trio.deadline()).await;
-        let mut placements = reply.placements;
+        let mut placements = Vec::new();
         if let Some(slate_size) = self.claim.filter(|_| !reply.offers.is_empty()) {
             let quotes = reply.offers.into_iter().map(|offer| offer.quote).collect();
             let claim = v1::ClaimRequest { quotes, slate_size, ..Default::default() };
@@ -59,7 +60,7 @@ impl Case {
 
 type Change = fn(&mut Case);
 
-const CASES: [(&str, Condition, Change); 18] = [
+const CASES: [(&str, Condition, Change); 17] = [
     ("little-traffic", Condition::EnoughTraffic, |_| {}),
     ("paused", Condition::Active, |_| {}),
     ("scheduled", Condition::InFlight, |case| case.spec.start_ms = case.spec.end_ms - 60_000),
@@ -67,7 +68,6 @@ const CASES: [(&str, Condition, Change); 18] = [
     ("wrong-ids", Condition::TracksRequested, |case| case.request = None),
     ("other-market", Condition::Markets, |case| case.spec.markets = vec!["SE".into()]),
     ("other-surface", Condition::Surfaces, |case| case.spec.surfaces = vec!["mix".into()]),
-    ("previews", Condition::BillableRequests, |case| case.request().offers = false),
     ("floor", Condition::RelevanceFloor, |case| case.spec.relevance_floor = 5.0),
     ("relative-floor", Condition::RelevanceFloor, |case| case.spec.relative_floor = 2.0),
     ("disliked", Condition::TrackQuality, |case| case.report = (OutcomeKind::Skip, true)),
@@ -76,11 +76,13 @@ const CASES: [(&str, Condition, Change); 18] = [
         case.spec.track_ids = vec!["track-little-traffic".into()];
         (case.spec.price_micros, case.request) = (1, None);
     }),
-    ("weak", Condition::Slots, |case| {
-        case.spec.boost_cap = 0.001;
-        let rival = v1::Candidate { track_id: "track-little-traffic".into(), relevance: 1.0 };
-        case.request().candidates.push(rival);
-        (case.request().offers, case.request().slots) = (false, 1);
+    ("weak", Condition::PromotedShare, |case| {
+        case.spec.boost_cap = 0.01;
+        // A slate of two has room for one promoted track.
+        let request = case.request();
+        request.slate_length = 2;
+        request.track_ids.push("track-little-traffic".into());
+        request.relevances.push(0.999);
     }),
     ("full-slates", Condition::PromotedShare, |case| case.claim = Some(1)),
     ("unclaimed", Condition::OffersClaimed, |case| case.claim = None),
@@ -93,6 +95,7 @@ const CASES: [(&str, Condition, Change); 18] = [
 #[tokio::test(start_paused = true)]
 async fn each_reason_for_poor_delivery_is_named_first() {
     let trio = Trio::with(1, Settings { promoted_share: 0.9, ..Settings::default() }).await;
+    slates::remove_cost_limit(trio.node(0)).await;
     let leader = trio.leader("any").expect("the cluster has formed");
     let api = trio.serve((leader + 1) % NODES).await;
     let mut client = CampaignServiceClient::new(api.channel.clone());
@@ -111,15 +114,16 @@ async fn each_reason_for_poor_delivery_is_named_first() {
     // All reasons must be named in the same round, so that none is named only in passing.
     let began = tokio::time::Instant::now();
     let explained = loop {
-        for _ in 0..10 {
+        for _ in 0..20 {
             futures::future::join_all(cases.iter().map(|(case, _)| case.play(&trio, (leader + 2) % NODES))).await;
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let all = futures::future::join_all(cases.iter().map(|(case, _)| explain(&case.spec.name))).await;
         let all: Vec<_> = all.into_iter().map(|reply| reply.expect("explains").into_inner()).collect();
         let wrong = cases.iter().zip(&all).find(|((_, expected), reply)| reply.blocked_by() != *expected);
         let Some(((case, _), reply)) = wrong else { break all };
-        assert!(began.elapsed() < PATIENCE, "{}: {reply:#?}", case.spec.name);
+        let named: Vec<_> = all.iter().map(v1::ExplainCampaignResponse::blocked_by).collect();
+        assert!(began.elapsed() < PATIENCE, "{named:?}, of which {} is wrong: {reply:#?}", case.spec.name);
     };
     for ((case, expected), reply) in cases.iter().zip(&explained) {
         let first = reply.checks.iter().find(|check| check.result() != CheckResult::Passes).expect("one blocks");
@@ -129,7 +133,7 @@ async fn each_reason_for_poor_delivery_is_named_first() {
         let is_behind = reply.planned_micros >= 2 * (reply.settled_micros + case.spec.price_micros);
         assert!(!is_behind || !reply.explanation.is_empty(), "{}", case.spec.name);
     }
-    let [track] = &explained[10].tracks[..] else { panic!("{:?}", explained[10].tracks) };
+    let [track] = &explained[9].tracks[..] else { panic!("{:?}", explained[9].tracks) };
     assert!(track.held_back && track.skip_share == 1.0 && track.quality < 1.0, "{track:?}");
     assert!(explained[0].projected_micros < explained[0].budget_micros / 10);
     let projected = [0, 1, 2].map(|case| explained[case].projection.as_ref().map(|projection| projection.known));

@@ -100,9 +100,12 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
     let late = slates::place(&served.node, &slates::request_of("listener", "track-a")).await;
     let lost = served.place("track-b").await;
     let own_hold = loop {
-        let request = v1::ScoreRequest { hold_ms: 60_000, ..score_request("track-a", 1) };
-        if let Some(placement) = served.score().score(request).await.expect("scores").into_inner().placements.pop() {
-            break placement;
+        let offers = served.score().score(score_request("track-a")).await.expect("scores").into_inner().offers;
+        if let Some(offer) = offers.into_iter().next() {
+            let claim = v1::ClaimRequest { quotes: vec![offer.quote], hold_ms: 60_000, ..Default::default() };
+            if let Some(placement) = served.node.router().claim(&claim, deadline).await.remove(0).placement {
+                break placement;
+            }
         }
         assert!(Instant::now() < deadline, "there was no placement");
         wait_a_moment().await;
@@ -299,7 +302,8 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
     let trio = Trio::with(1, Settings::default()).await;
     let api = trio.serve(0).await;
     let client = client(api.addr);
-    let eager = v1::CampaignSpec { budget_micros: 1 << 40, ..spec("a") };
+    // The random factor shows only below the boost cap. The limit on listener cost keeps the boost there.
+    let eager = v1::CampaignSpec { budget_micros: 1 << 40, boost_cap: 10.0, ..spec("a") };
     client
         .create_campaign(v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(eager) })
         .await
@@ -312,7 +316,7 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
     let deadline = Instant::now() + TIMEOUT;
     let mut tokens = Vec::new();
     for hold_out in [false, true] {
-        let request = v1::ScoreRequest { offers: true, arm: 7, model: "m".into(), ..request("a", 0) };
+        let request = v1::ScoreRequest { arm: 7, model: "m".into(), ..request("a") };
         tokens.push(loop {
             assert!(Instant::now() < deadline, "there was no placement");
             let Some(offer) = router.score(&request, deadline).await.offers.pop() else {

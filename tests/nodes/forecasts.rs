@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use andante_api::v1::{self, ForecastLimit};
-use andante_base::{
-    access::OPERATOR_TOKEN_FILE,
-    settings::{ClusterSettings, Settings},
-};
+use andante_base::{access::OPERATOR_TOKEN_FILE, settings::ClusterSettings};
 use andante_client::{Client, ClientConfig};
 use andante_server::node::Node;
 use andante_testkit::{
@@ -33,16 +30,13 @@ fn request() -> v1::ScoreRequest {
     }
 }
 
-/// Sends requests that count, and as many previews and dry runs. The pauses give them a rate.
+/// Sends requests that count, and as many dry runs. The pauses give them a rate.
 async fn send_traffic(node: &Node) {
     slates::remove_cost_limit(node).await;
     for _ in 0..REQUESTS {
-        let preview = v1::ScoreRequest { offers: false, ..request() };
         let dry_run = v1::ScoreRequest { dry_run: true, ..request() };
         slates::build(node, &v1::BuildSlateRequest::like(request())).await;
-        for request in [preview, dry_run] {
-            node.router().score(&request, Instant::now() + TIMEOUT).await;
-        }
+        node.router().score(&dry_run, Instant::now() + TIMEOUT).await;
         sleep(Duration::from_millis(1)).await;
     }
 }
@@ -140,14 +134,6 @@ async fn nodes_that_leave_together_pass_their_counts_on() {
     trio.until("both have left", |trio| trio.node(0).host().directory().borrow().nodes.len() == 3).await;
     let after = basis().await;
     assert_eq!((after.sampled_requests, after.missing_nodes), (before, vec![]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn nodes_of_an_earlier_release_are_named_as_missing() {
-    let trio = Trio::of_level(4, 1, Settings::default()).await;
-    let api = trio.serve(0).await;
-    let answer = forecast(&client(api.addr, None), &[planned("a", "near")]).await;
-    assert_eq!(answer.basis.expect("is set").missing_nodes.len(), NODES);
 }
 
 #[tokio::test(start_paused = true)]

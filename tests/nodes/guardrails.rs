@@ -3,7 +3,8 @@
 use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeKind};
 use andante_base::settings::Settings;
 use andante_testkit::{
-    served::{Served, TIMEOUT, score_request, spec},
+    served::{Served, TIMEOUT, spec, without_candidates},
+    slates,
     trio::{NODES, Trio},
 };
 use tokio::time::Instant;
@@ -18,9 +19,16 @@ fn eager(name: &str, tracks: &[&str]) -> v1::CampaignSpec {
     v1::CampaignSpec { track_ids, budget_micros: 1_000_000_000_000, frequency_cap: Some(0), ..spec(name) }
 }
 
-fn for_offers(tracks: &[&str]) -> v1::ScoreRequest {
-    let candidates = tracks.iter().map(|track| v1::Candidate { track_id: (*track).into(), relevance: 1.0 }).collect();
-    v1::ScoreRequest { offers: true, explain: true, candidates, ..score_request("", 0) }
+/// A returning listener's request, in which these tracks just miss a slate of this length.
+fn for_offers(tracks: &[&str], slate_length: u32) -> v1::ScoreRequest {
+    let mut request = v1::ScoreRequest { explain: true, slate_length, ..without_candidates() };
+    request.track_ids = (0..slate_length).map(|rank| format!("unpromoted-{rank}")).collect();
+    request.relevances = vec![1.0; slate_length as usize];
+    for track in tracks {
+        request.track_ids.push((*track).to_owned());
+        request.relevances.push(0.999);
+    }
+    request
 }
 
 async fn claim(served: &Served, quotes: Vec<Vec<u8>>, slate_size: u32) -> Vec<v1::ClaimResult> {
@@ -32,7 +40,7 @@ async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
     let served = Served::start().await;
     served.create(eager("a", &["loved", "disliked"])).await;
     let router = served.node.router();
-    let request = for_offers(&["loved", "disliked"]);
+    let request = for_offers(&["loved", "disliked"], 10);
     // Plays one request, and returns whether the disliked track was held back, and whether it was placed.
     let play = async || {
         let reply = router.score(&request, deadline()).await;
@@ -79,19 +87,15 @@ async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
 async fn a_slate_gets_at_most_its_promoted_share() {
     use ClaimStatus::{InvalidQuote, NotRunning, Placed, PromotedShare};
     let served = Served::start_with(Settings { promoted_share: 0.25, ..Settings::default() }).await;
+    slates::remove_cost_limit(&served.node).await;
     let tracks = ["a", "b", "c", "d"];
     for track in tracks {
         served.create(eager(track, &[track])).await;
     }
     let mut offers = Vec::new();
-    for (slate_size, expected) in [(0, 1), (3, 0), (11, 2), (100, 4)] {
-        offers = served
-            .node
-            .router()
-            .score(&v1::ScoreRequest { slate_size, ..for_offers(&tracks) }, deadline())
-            .await
-            .offers;
-        assert_eq!(offers.len(), expected, "a slate of {slate_size}");
+    for (slate_length, expected) in [(3, 0), (4, 1), (11, 2), (100, 4)] {
+        offers = served.node.router().score(&for_offers(&tracks, slate_length), deadline()).await.offers;
+        assert_eq!(offers.len(), expected, "a slate of {slate_length}");
     }
     let pause = v1::PauseCampaignRequest { name: "a".into(), ..Default::default() };
     served.campaign().pause_campaign(pause).await.expect("pauses");

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use andante_actor::cell::LEADER_SILENCE_MS;
 use andante_api::v1::{
-    BuildSlateRequest, ClaimRequest, ClaimStatus, OutcomeStatus, Placement, ScoreRequest, ScoreResponse,
+    BuildSlateRequest, ClaimRequest, ClaimStatus, DecisionReason, OutcomeStatus, Placement, ScoreRequest, ScoreResponse,
 };
 use andante_base::{metrics::PeerCall, settings::Settings};
 use andante_campaign::{
@@ -122,7 +122,7 @@ async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_report
     })
     .await;
     let follower = trio.node((leader + 1) % NODES);
-    let for_offers = ScoreRequest { offers: true, ..request(CAMPAIGN, 0) };
+    let for_offers = request(CAMPAIGN);
     let mut quotes = Vec::new();
     let mut placed = 0;
     let mut round = async || {
@@ -247,10 +247,11 @@ async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
         tokens.push(placement.token);
     }
     assert_eq!(tokens.len(), CAP);
-    // Scores alone hand out nothing.
+    // Offers alone hand out nothing.
     let is_capped = async |node: Position| {
-        let reply = trio.node(node).router().score(&request(CAMPAIGN, 0), trio.deadline()).await;
-        reply.scores[0].score == 0.0
+        let request = ScoreRequest { explain: true, ..request(CAMPAIGN) };
+        let reply = trio.node(node).router().score(&request, trio.deadline()).await;
+        reply.offers.is_empty() && reply.decisions[0].reason() == DecisionReason::FrequencyCap
     };
     let hear_of_it = async {
         while !(is_capped(leader).await && is_capped(other).await) {
@@ -429,7 +430,7 @@ async fn requests_share_their_calls_to_the_leader_and_each_gets_its_own_token() 
     sleep(Duration::from_secs(5)).await;
     let mut quotes = Vec::new();
     for number in 0..2_000 {
-        let request = ScoreRequest { listener_id: number.to_string(), offers: true, ..request(CAMPAIGN, 0) };
+        let request = ScoreRequest { listener_id: number.to_string(), ..request(CAMPAIGN) };
         quotes.extend(score(&trio, node, &request).await.offers.pop().map(|offer| offer.quote));
         sleep(Duration::from_millis(1)).await;
     }

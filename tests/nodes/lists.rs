@@ -4,14 +4,13 @@ use andante_api::v1::{
     self, CampaignOrder, CampaignPhase, ListCampaignsRequest, ListCampaignsResponse,
     campaign_service_client::CampaignServiceClient,
 };
-use andante_base::{feature::HISTORY, settings::Settings};
 use andante_management::ListQuery;
 use andante_testkit::{
-    served::{Served, fields, spec, why},
+    served::{Served, fields, spec},
     trio::{NODES, PATIENCE, Trio, streamed},
 };
 use tokio::time::{Duration, Instant};
-use tonic::{Code, transport::Channel};
+use tonic::transport::Channel;
 
 const SHARDS: u32 = 6;
 const MINUTE_MS: u64 = 60_000;
@@ -144,23 +143,6 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
     let whole = ListQuery { limit: 9, ..Default::default() };
     let soon = Instant::now() + Duration::from_millis(50);
     assert!(trio.node(0).campaigns().list(&whole, soon).await.is_err());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cluster_that_may_have_older_nodes_lists_by_name_and_refuses_a_search() {
-    let trio = Trio::of_level(HISTORY - 1, SHARDS, Settings::default()).await;
-    let api = trio.serve(0).await;
-    let client = &mut Client::new(api.channel.clone());
-    create(client).await;
-    let (names, last) = list(client, ListCampaignsRequest { phase: CampaignPhase::Running.into(), ..behind() }).await;
-    assert_eq!((&*names, last.order(), last.total), ("c2 c3 c4 c5 c6 c7", CampaignOrder::Name, None));
-    let newer = ListCampaignsRequest { descending: true, with_totals: true, ..Default::default() };
-    let (names, last) = list(client, ListCampaignsRequest { order: CampaignOrder::End.into(), ..newer }).await;
-    assert_eq!((&names[..5], last.order(), last.descending, last.totals), ("c0 c1", CampaignOrder::Name, false, None));
-    let troubled = ListCampaignsRequest { needs_attention: true, ..Default::default() };
-    assert_eq!(why(client.list_campaigns(troubled).await).0, Code::FailedPrecondition);
-    let search = ListCampaignsRequest { search: "c".into(), ..Default::default() };
-    assert_eq!(why(client.list_campaigns(search).await).0, Code::FailedPrecondition);
 }
 
 #[tokio::test(start_paused = true)]

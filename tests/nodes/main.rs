@@ -29,3 +29,4 @@ mod shares;
 mod slates;
 mod status;
 mod tables;
+mod upgrade_gate;

@@ -8,13 +8,12 @@ mod tasks;
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_campaign::{
-    explain::LostReason,
     proto::{self, State},
     version::Version,
 };
 use andante_management::WriteError;
 use andante_virtual_time::wait_a_moment;
-use fixture::{Fixture, events, preview, request, spec};
+use fixture::{Fixture, dry_run, events, request, spec};
 
 #[tokio::test(start_paused = true)]
 async fn a_placement_bills_once() {
@@ -66,19 +65,21 @@ async fn a_paused_campaign_places_nothing_from_the_answer_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn previews_hand_out_nothing_and_reserve_nothing() {
+async fn dry_runs_hand_out_nothing_and_reserve_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
     fixture.create(spec("c2")).await;
     fixture.place(&request("track-c1")).await;
-    let response = fixture.score(&preview("track-c1")).await;
-    assert!(response.scores[0].score > 0.0, "{response:?}");
-    assert!(response.placements.is_empty());
-    let unknown = fixture.score(&preview("track-c2")).await;
-    assert!(unknown.scores[0].score > 0.0, "a campaign that has met no traffic yet would make an offer");
-    let explanation =
-        |node: &andante_server::node::Node| node.campaigns().campaign_here("c2").expect("it is there").explanation;
-    fixture.until("its actor has seen the preview", |node| explanation(node) == LostReason::OnlyPreviews.text()).await;
+    // The second campaign has met no traffic yet.
+    for track in ["track-c1", "track-c2"] {
+        let response = fixture.score(&dry_run(track)).await;
+        let [offer] = &response.offers[..] else { panic!("{response:?}") };
+        assert!(offer.score > 0.0 && offer.quote.is_empty(), "{offer:?}");
+    }
+    let ticks = fixture.ticks();
+    fixture.placements(&request("track-c1")).await;
+    fixture.tick_after(ticks).await;
+    assert_eq!(fixture.node.metrics().actors_alive.get(), 1, "a dry run wakes no actor");
     assert_eq!(fixture.open_micros("c2"), 0);
 }
 

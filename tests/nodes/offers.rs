@@ -1,4 +1,4 @@
-//! Offers, claims, previews and last reports, as a ranking service sees them through the API.
+//! Offers, claims and last reports, as a ranking service sees them through the API.
 
 use std::sync::{
     Arc,
@@ -8,13 +8,11 @@ use std::sync::{
 use andante_actor::cell::track_key;
 use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeKind, OutcomeStatus};
 use andante_base::settings::Settings;
-use andante_campaign::{
-    explain::LostReason,
-    token::{TOKEN_V1_BYTES, TOKEN_V2_BYTES, TRACK_MASK, campaign_key},
-};
+use andante_campaign::token::{TOKEN_V2_BYTES, TRACK_MASK, campaign_key};
 use andante_cluster::env::Clock;
 use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, score_request, spec, why},
+    served::{Served, Setup, TIMEOUT, fields, score_request, spec, why, without_candidates},
+    slates,
     trio::{NODES, Trio, request, streamed},
 };
 use andante_virtual_time::{VirtualClock, wait_a_moment};
@@ -22,10 +20,10 @@ use prost::Message as _;
 use tonic::Code;
 
 /// A request for offers with packed lists.
-fn for_offers(candidates: &[(&str, f64)]) -> v1::ScoreRequest {
+fn for_offers(candidates: &[(&str, f64)], slate_length: u32) -> v1::ScoreRequest {
     let (track_ids, relevances) =
         candidates.iter().map(|(track, relevance)| (String::from(*track), *relevance)).unzip();
-    v1::ScoreRequest { offers: true, track_ids, relevances, candidates: Vec::new(), ..score_request("", 0) }
+    v1::ScoreRequest { track_ids, relevances, slate_length, ..without_candidates() }
 }
 
 async fn score(served: &Served, request: v1::ScoreRequest) -> v1::ScoreResponse {
@@ -34,8 +32,7 @@ async fn score(served: &Served, request: v1::ScoreRequest) -> v1::ScoreResponse 
 
 /// The only offer of the campaign with this name.
 async fn offer(served: &Served, name: &str) -> v1::Offer {
-    let response =
-        score(served, v1::ScoreRequest { explain: true, ..for_offers(&[(&format!("track-{name}"), 0.5)]) }).await;
+    let response = score(served, v1::ScoreRequest { explain: true, ..score_request(&format!("track-{name}")) }).await;
     response.offers.first().unwrap_or_else(|| panic!("{response:?}")).clone()
 }
 
@@ -94,12 +91,12 @@ async fn reasons(served: &Served, request: v1::ScoreRequest) -> Vec<(String, Dec
 async fn the_first_request_gets_an_offer_whose_claim_bills_its_price() {
     let served = Served::start().await;
     served.create(spec("a")).await;
-    let candidates = [("organic", 0.9), ("negative", -0.003), ("track-a", 0.2), ("track-a", 0.1)];
-    let response = score(&served, for_offers(&candidates)).await;
+    let candidates = [("organic", 0.9), ("negative", -0.003), ("track-a", 0.899), ("track-a", 0.1)];
+    let response = score(&served, for_offers(&candidates, 1)).await;
     let [offer] = &response.offers[..] else { panic!("{response:?}") };
     assert_eq!((offer.candidate, &*offer.track_id, &*offer.campaign), (2, "track-a", "a"));
     assert_eq!((&*offer.owner, offer.price_micros), ("label", 1_000));
-    assert!(offer.score > 0.0 && offer.score <= 1.0 && response.scores.is_empty() && response.placements.is_empty());
+    assert!(offer.score > 0.0 && offer.score <= 1.0);
 
     let results = claim_as(&served, &[&offer.quote, &offer.quote], false).await;
     assert_eq!(results[0], results[1], "a quote that is listed twice gets one token");
@@ -184,12 +181,13 @@ async fn a_campaign_lifts_nothing_while_its_money_is_reserved_or_billed() {
     let quote = offer(&served, "a").await.quote;
     let first = place(&served, &quote, false).await;
     assert_eq!(claim(&served, &[&quote]).await, [ClaimStatus::NoBudget]);
-    assert_eq!(score(&served, score_request("track-a", 0)).await.scores[0].score, 0.0);
+    assert_eq!(score(&served, score_request("track-a")).await.offers, []);
 
     assert_eq!(finish(&served, &first.token, OutcomeKind::Skip, 5_000).await, (OutcomeStatus::Released, 0));
     let second = place(&served, &quote, false).await;
     assert_eq!(finish(&served, &second.token, OutcomeKind::Stream, 30_000).await, (OutcomeStatus::Billed, 1_000));
-    for request in [for_offers(&[("track-a", 1e6)]), score_request("track-a", 0), score_request("track-a", 1)] {
+    for dry_run in [false, true] {
+        let request = v1::ScoreRequest { dry_run, ..score_request("track-a") };
         assert_eq!(reasons(&served, request).await, [("a".into(), DecisionReason::BudgetExhausted)]);
     }
     served.stop().await;
@@ -228,12 +226,13 @@ async fn explain_names_the_decision_of_every_campaign() {
         (v1::CampaignSpec { surfaces: vec!["kids_search".into()], ..base("kids") }, DecisionReason::OtherSurface),
         (v1::CampaignSpec { relevance_floor: 0.6, ..base("choosy") }, DecisionReason::RelevanceFloor),
         (v1::CampaignSpec { start_ms: now_ms + 1_800_000, ..base("later") }, DecisionReason::OutsideFlight),
-        (spec("huge"), DecisionReason::InvalidRelevance),
+        (spec("negative"), DecisionReason::InvalidRelevance),
+        (spec("huge"), DecisionReason::Organic),
     ] {
         expected.push((spec.name.clone(), reason));
         served.create(spec).await;
     }
-    let request = for_offers(&[("organic", 0.5), ("t", 0.5), ("track-huge", 1e9)]);
+    let request = for_offers(&[("organic", 0.5), ("t", 0.4995), ("track-negative", -1.0), ("track-huge", 1e9)], 2);
     let mut decided = reasons(&served, v1::ScoreRequest { surface: "autoplay_feed".into(), ..request }).await;
     decided.sort();
     expected.sort();
@@ -242,27 +241,46 @@ async fn explain_names_the_decision_of_every_campaign() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_campaign_that_sees_only_previews_says_so_and_reserves_nothing() {
+async fn a_request_in_a_deleted_form_is_refused_with_its_replacement() {
     let served = Served::start().await;
     served.create(spec("a")).await;
-    let preview = v1::ScoreRequest { offers: false, ..for_offers(&[("organic", 0.5), ("track-a", 0.5)]) };
-    let response = score(&served, preview.clone()).await;
-    assert_eq!(response.scores.iter().map(|score| &*score.track_id).collect::<Vec<_>>(), ["track-a"]);
-    assert!(response.offers.is_empty() && response.scores[0].score > 0.0);
-    until("it explains itself", async || campaign(&served, "a").await.explanation == LostReason::OnlyPreviews.text())
-        .await;
+    let valid = || score_request("track-a");
+    for (request, field, advice) in [
+        (v1::ScoreRequest { offers: false, slots: 1, ..valid() }, "slots", "call BuildSlate"),
+        (v1::ScoreRequest { slots: 1, ..valid() }, "slots", "call BuildSlate"),
+        (v1::ScoreRequest { offers: false, ..valid() }, "offers", "call BuildSlate"),
+        (v1::ScoreRequest { slate_length: 0, ..valid() }, "slate_length", "is required"),
+        (v1::ScoreRequest { slate_length: 0, cutoff: 1.0, ..valid() }, "slate_length", "is required"),
+    ] {
+        let refusal = served.score().score(request).await.expect_err("is refused");
+        assert!(refusal.code() == Code::InvalidArgument && refusal.message().contains(advice), "{refusal}");
+        assert_eq!(fields::<()>(Err(refusal)), [field]);
+    }
     assert_eq!(campaign(&served, "a").await.ledger.expect("a ledger").open_micros, 0);
+
+    let mut grpc = tonic::client::Grpc::new(served.channel.clone());
+    grpc.ready().await.expect("connects");
+    let path = http::uri::PathAndQuery::from_static("/andante.v1.OwnerService/SetCreditLimit");
+    let answer = grpc.unary(tonic::Request::new(()), path, tonic_prost::ProstCodec::<(), ()>::default()).await;
+    let refusal = answer.expect_err("is refused");
+    assert!(refusal.message().contains("`credit_limit_micros` with SetTerms"), "{refusal}");
+    assert_eq!(why::<()>(Err(refusal)).0, Code::Unimplemented);
+    drop(grpc);
     served.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn twenty_offers_for_five_hundred_candidates_take_three_kilobytes_and_respect_the_promoted_share() {
-    let served = Served::start_with(Settings { promoted_share: 0.04, ..Settings::default() }).await;
+    let served = Served::start_with(Settings { promoted_share: 0.1, ..Settings::default() }).await;
+    slates::remove_cost_limit(&served.node).await;
     // The ids have the usual 22 characters.
     let tracks: Vec<String> = (0..500).map(|i| format!("{i:022}")).collect();
     let track_ids = tracks.iter().step_by(10).cloned().collect();
-    served.create(v1::CampaignSpec { owner: "north-label".into(), track_ids, ..spec("summer-hit-2027") }).await;
-    let response = score(&served, for_offers(&tracks.iter().map(|track| (&**track, 0.5)).collect::<Vec<_>>())).await;
+    let uncapped = v1::CampaignSpec { frequency_cap: Some(0), ..spec("summer-hit-2027") };
+    served.create(v1::CampaignSpec { owner: "north-label".into(), track_ids, ..uncapped }).await;
+    let relevance = |at: usize| if at.is_multiple_of(10) { 0.499 } else { 0.5 };
+    let candidates: Vec<_> = tracks.iter().enumerate().map(|(at, track)| (&**track, relevance(at))).collect();
+    let response = score(&served, for_offers(&candidates, 200)).await;
     assert_eq!(response.offers.len(), 20);
     assert!(response.encoded_len() <= 3 * 1_024, "{} bytes", response.encoded_len());
     served.stop().await;
@@ -290,7 +308,7 @@ async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_
         .await;
     for (number, surface) in [(1, "kids_search"), (2, "autoplay_feed")] {
         for node in 0..NODES {
-            let request = v1::ScoreRequest { offers: true, arm: 513, surface: surface.into(), ..request("a", 0) };
+            let request = v1::ScoreRequest { arm: 513, surface: surface.into(), ..request("a") };
             let mut token = Vec::new();
             // The first tokens may be issued before the surface has its number.
             until("a token has the surface's number", async || {
@@ -308,22 +326,5 @@ async fn any_node_claims_the_quote_of_any_other_and_all_agree_on_the_numbers_of_
             assert_eq!((result.status(), result.billed_micros), (OutcomeStatus::Billed, 1_000));
         }
     }
-    assert_eq!(origin(&trio.place(0, "a").await.token).3, track_key("track-a") & TRACK_MASK, "slots record it too");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_cluster_of_level_3_refuses_offers_and_mints_tokens_that_its_nodes_can_read() {
-    let trio = Trio::of_level(3, 1, Settings::default()).await;
-    trio.node(0)
-        .campaigns()
-        .create("create", andante_testkit::campaign::spec("a"), trio.deadline())
-        .await
-        .expect("creates");
-    assert_eq!(trio.place(0, "a").await.token.len(), TOKEN_V1_BYTES);
-    let api = trio.serve(0).await;
-    let mut client = v1::score_service_client::ScoreServiceClient::new(api.channel.clone());
-    let unsupported = (Code::FailedPrecondition, "UNSUPPORTED".to_owned());
-    assert_eq!(why(client.score(for_offers(&[("track-a", 0.5)])).await), unsupported);
-    let claim = v1::ClaimRequest { quotes: vec![vec![1]], ..Default::default() };
-    assert_eq!(why(client.claim(claim).await), unsupported);
+    assert_eq!(origin(&trio.place(0, "a").await.token).3, track_key("track-a") & TRACK_MASK, "slates record it too");
 }

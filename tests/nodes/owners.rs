@@ -330,7 +330,6 @@ impl<'a> Caller<'a> {
             | AddOwner
             | ListOwners
             | SetTerms
-            | SetCreditLimit
             | RecordPayment
             | SetSuspension
             | BookAdjustment

@@ -2,7 +2,6 @@
 
 use andante_actor::shard::patience::WAIT_MAX_MS;
 use andante_api::v1::{self, OutcomeStatus};
-use andante_base::settings::Settings;
 use andante_campaign::{proto::Spec, token::campaign_key};
 use andante_cluster::ShardId;
 use andante_testkit::{
@@ -112,19 +111,17 @@ async fn a_held_report_bills_once_although_its_leader_is_lost_and_a_stopping_nod
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_report_is_not_held_if_it_flushes_has_little_time_or_a_leader_may_be_older() {
-    for level in [5, 6] {
-        let trio = Trio::of_level(level, 1, Settings { tick_ms: 20, ..Settings::default() }).await;
-        let leader = with_campaign(&trio).await;
-        let router = trio.node(leader).router();
-        for (flush, time_ms, is_held) in [(false, 20_000, level == 6), (true, 20_000, false), (false, 800, false)] {
-            let request = v1::ReportRequest { flush, ..patient(&trio.place(leader, CAMPAIGN).await.token) };
-            let deadline = Instant::now() + std::time::Duration::from_millis(time_ms);
-            let mut report = router.report(&request, deadline).boxed();
-            assert!(poll!(&mut report).is_pending());
-            assert_eq!(!router.flush_outcomes(), is_held, "level {level}, flush {flush}, {time_ms} ms");
-            report.await;
-            trio.until("the node holds nothing", |_| router.flush_outcomes()).await;
-        }
+async fn a_report_is_not_held_if_it_flushes_or_has_little_time() {
+    let trio = Trio::start(1).await;
+    let leader = with_campaign(&trio).await;
+    let router = trio.node(leader).router();
+    for (flush, time_ms, is_held) in [(false, 20_000, true), (true, 20_000, false), (false, 800, false)] {
+        let request = v1::ReportRequest { flush, ..patient(&trio.place(leader, CAMPAIGN).await.token) };
+        let deadline = Instant::now() + std::time::Duration::from_millis(time_ms);
+        let mut report = router.report(&request, deadline).boxed();
+        assert!(poll!(&mut report).is_pending());
+        assert_eq!(!router.flush_outcomes(), is_held, "flush {flush}, {time_ms} ms");
+        report.await;
+        trio.until("the node holds nothing", |_| router.flush_outcomes()).await;
     }
 }

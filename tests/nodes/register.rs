@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{self, OwnerTerms, TrackUpdate};
-use andante_base::settings::Settings;
 use andante_client::{Client, ClientConfig};
 use andante_rules::register::{Allowed, TrackFilter};
 use andante_testkit::{
@@ -106,28 +105,36 @@ async fn an_import_says_when_a_silent_shard_may_hide_what_it_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_of_level_4_has_no_register_and_stores_no_track() {
-    let trio = Trio::of_level(4, 1, Settings::default()).await;
+async fn a_row_is_refused_if_its_owner_differs_only_in_case_from_a_known_one() {
+    let trio = Trio::start(1).await;
     let api = trio.serve(0).await;
     let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
-    let put = client.put_tracks(v1::PutTracksRequest { tracks: vec![track("t", "north")], dry_run: false }).await;
-    assert!(put.expect_err("is refused").to_string().contains("need feature level 5"));
-    let found = client.get_tracks(v1::GetTracksRequest { names: vec!["t".into()] }).await.expect("answers");
-    assert!(!found.has_register && found.unknown == ["t"]);
+    let terms = v1::SetTermsRequest { owner: "north".into(), terms: Some(OwnerTerms::default()), ..Default::default() };
+    client.set_terms(terms).await.expect("sets");
+    // Owners that only the catalogue names may be spelt in several ways.
+    let rows = [("a", "north"), ("b", "North"), ("c", "south"), ("d", "South"), ("e", "North")];
+    for dry_run in [true, false] {
+        let tracks = rows.map(|(id, owner)| track(id, owner)).into();
+        let put = client.put_tracks(v1::PutTracksRequest { tracks, dry_run }).await.expect("answers");
+        let refused: Vec<_> = put.failures.iter().map(|failure| (failure.index, &*failure.field)).collect();
+        assert_eq!(refused, [(1, "owner"), (4, "owner")]);
+        assert!(put.failures[0].description.contains("\"north\""), "{put:?}");
+    }
+    let names = rows.map(|(id, _)| id.to_owned()).into();
+    assert_eq!(client.get_tracks(v1::GetTracksRequest { names }).await.expect("answers").unknown, ["b", "e"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_owner_may_opt_in_a_million_tracks_once_all_nodes_know_that_limit() {
-    for (level, most) in [(7, 100_000), (8, 1_000_000)] {
-        let trio = Trio::of_level(level, 1, Settings::default()).await;
-        let api = trio.serve(0).await;
-        let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
-        let allow = async |tracks| {
-            let terms = Some(OwnerTerms { max_opt_in_tracks: Some(tracks), ..OwnerTerms::default() });
-            client.set_terms(v1::SetTermsRequest { owner: spec("a").owner, terms, ..Default::default() }).await
-        };
-        assert!(allow(most).await.is_ok() && allow(most + 1).await.is_err(), "level {level}");
-        let selection = client.get_selection(v1::GetSelectionRequest { owner: spec("a").owner }).await.expect("reads");
-        assert_eq!(selection.selection.expect("a selection").max_tracks, most);
-    }
+async fn an_owner_may_opt_in_a_million_tracks() {
+    const MOST: u64 = 1_000_000;
+    let trio = Trio::start(1).await;
+    let api = trio.serve(0).await;
+    let client = Client::connect(caller_env(), ClientConfig::new([api.addr.to_string()])).expect("a client");
+    let allow = async |tracks| {
+        let terms = Some(OwnerTerms { max_opt_in_tracks: Some(tracks), ..OwnerTerms::default() });
+        client.set_terms(v1::SetTermsRequest { owner: spec("a").owner, terms, ..Default::default() }).await
+    };
+    assert!(allow(MOST).await.is_ok() && allow(MOST + 1).await.is_err());
+    let selection = client.get_selection(v1::GetSelectionRequest { owner: spec("a").owner }).await.expect("reads");
+    assert_eq!(selection.selection.expect("a selection").max_tracks, MOST);
 }

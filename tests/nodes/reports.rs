@@ -170,7 +170,7 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
             reply.decisions.iter().filter(|d| d.reason() == DecisionReason::TrackBlocked).count() == 2
         })
         .await;
-        assert!(reply.offers.is_empty() && reply.scores.iter().all(|score| score.score == 0.0), "{reply:?}");
+        assert!(reply.offers.is_empty(), "{reply:?}");
     }
     client
         .unblock_track(v1::UnblockTrackRequest { track_id: "track-a".into(), owner: String::new() })

@@ -1,10 +1,10 @@
-//! Requests that say where their slate ends, and the settings that limit what promotion costs listeners.
+//! Which tracks get offers for a slate, and the settings that limit what promotion costs listeners.
 
 use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
 use andante_base::settings::ClusterSettings;
 use andante_campaign::protection::FREE_CREDITS_PER_DAY;
 use andante_testkit::{
-    served::{Served, TIMEOUT, score_request, spec},
+    served::{Served, TIMEOUT, spec, without_candidates},
     slates,
 };
 use andante_virtual_time::wait_a_moment;
@@ -32,7 +32,7 @@ async fn with_campaigns(campaigns: &[&str]) -> Served {
 
 fn request() -> v1::ScoreRequest {
     let candidates = TRACKS.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
-    v1::ScoreRequest { offers: true, explain: true, slate_length: 3, candidates, ..score_request("", 0) }
+    v1::ScoreRequest { explain: true, slate_length: 3, candidates, ..without_candidates() }
 }
 
 async fn score(served: &Served, request: v1::ScoreRequest) -> v1::ScoreResponse {
@@ -130,22 +130,6 @@ async fn a_track_that_may_not_be_promoted_is_not_protected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_without_a_slate_length_gets_the_ceiling_of_its_surface() {
-    let served = with_campaigns(&["d"]).await;
-    set(&served, |settings| settings.listener_cost_limit = 0.0001).await;
-    for _ in 0..300 {
-        score(&served, request()).await;
-    }
-    for _ in 0..100 {
-        let response = score(&served, v1::ScoreRequest { slate_length: 0, ..request() }).await;
-        assert!(response.offers.iter().all(|offer| offer.score < 0.3), "{response:?}");
-    }
-    let [radio] = &served.node.router().sample_listener_costs()[..] else { panic!("one surface has had requests") };
-    assert!((0.2..0.4).contains(&(radio.unmeasured / (radio.unmeasured + radio.slates))), "{radio:?}");
-    served.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn without_the_protection_of_rivals_a_campaign_still_keeps_its_own_tracks() {
     let served = with_campaigns(&["ab", "cd"]).await;
     assert_eq!(offers(&score(&served, request()).await), "");
@@ -155,21 +139,12 @@ async fn without_the_protection_of_rivals_a_campaign_still_keeps_its_own_tracks(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_with_slots_gets_the_finished_slate() {
+async fn a_finished_slate_keeps_the_track_of_a_running_campaign() {
     let served = with_campaigns(&["c", "d"]).await;
-    let until = deadline();
-    // The campaign gets no slot until it has an allowance.
-    loop {
-        let response = score(&served, v1::ScoreRequest { offers: false, slots: 2, ..request() }).await;
-        let placed: Vec<_> = response.placements.iter().map(|placement| &*placement.track_id).collect();
-        if placed.is_empty() {
-            assert!(response.slate == ["a", "b", "c"] && Instant::now() < until, "{response:?}");
-            wait_a_moment().await;
-        } else {
-            assert_eq!((placed, &*response.slate.concat()), (vec!["d"], "adc"));
-            break;
-        }
-    }
+    let slate = slates::build(&served.node, &v1::BuildSlateRequest::like(request())).await;
+    let placed: Vec<&str> = slate.placements().map(|placement| &*placement.track_id).collect();
+    let order: String = slate.tracks.iter().map(|track| &*track.track_id).collect();
+    assert_eq!((placed, &*order), (vec!["d"], "adc"));
     served.stop().await;
 }
 
@@ -219,7 +194,7 @@ async fn a_surface_holds_its_own_limit_and_explain_names_it() {
 #[tokio::test(start_paused = true)]
 async fn an_explanation_that_would_not_fit_into_a_message_is_cut_evenly_and_keeps_the_promotions() {
     const CAMPAIGNS: usize = 40;
-    let served = Served::start().await;
+    let served = with_campaigns(&[]).await;
     let track_ids: Vec<String> = (0..500).map(|track| format!("{track:064}")).collect();
     for campaign in 0..CAMPAIGNS {
         let name = format!("c{campaign:050}");
@@ -228,7 +203,9 @@ async fn an_explanation_that_would_not_fit_into_a_message_is_cut_evenly_and_keep
     let candidate = |track: &String| v1::Candidate { track_id: track.clone(), relevance: 1.0 };
     let asking = |tracks: usize| v1::ScoreRequest {
         candidates: track_ids[..tracks].iter().map(candidate).collect(),
-        slate_length: 0,
+        // Every candidate just misses the slate.
+        slate_length: 100,
+        cutoff: 1.001,
         ..request()
     };
     let whole = score(&served, asking(100)).await;

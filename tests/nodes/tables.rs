@@ -1,10 +1,7 @@
 //! Tables with a limit make room, and show how full they are.
 
 use andante_api::v1;
-use andante_base::{
-    access::{AccessError, NewToken, Role, Roles},
-    settings::Settings,
-};
+use andante_base::access::{AccessError, NewToken, Role, Roles};
 use andante_cluster::directory::Directory;
 use andante_testkit::{
     served::{Served, TIMEOUT, spec},
@@ -48,16 +45,6 @@ async fn every_node_accepts_more_tokens_than_one_setting_holds_until_they_are_re
 }
 
 #[tokio::test(start_paused = true)]
-async fn before_level_5_all_tokens_are_in_the_setting_that_older_nodes_read() {
-    let trio = Trio::of_level(4, 1, Settings::default()).await;
-    let node = trio.node(0);
-    node.access().create(new_token(Role::Score, 0), node.now_ms(), trio.deadline()).await.expect("creates");
-    let directory = node.host().directory().borrow().clone();
-    let settings: Vec<_> = directory.settings.keys().filter(|name| name.starts_with("access_tokens")).collect();
-    assert_eq!(settings, ["access_tokens"]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn only_a_request_with_a_promoted_track_gives_its_surface_a_number() {
     let served = Served::start().await;
     served.create(spec("a")).await;
@@ -83,7 +70,9 @@ async fn each_table_shows_how_full_it_is_and_has_a_remedy_in_the_manual() {
     trio.until("3 of 64 nodes are counted", |trio| shown(trio).contains(three_nodes)).await;
     let metrics = shown(&trio);
     let tables = metrics.lines().filter_map(|line| line.strip_prefix("andante_table_fill_ratio{table=\""));
+    let page = include_str!("../../src/docs/operate/troubleshooting.md");
+    let (_, remedies) = page.split_once("# A size limit is near\n").expect("the page has the section");
     for (table, _) in tables.filter_map(|rest| rest.split_once('"')) {
-        assert!(include_str!("../../deploy/alerts.md").contains(&format!("\n| `{table}` |")), "{table}");
+        assert!(remedies.contains(&format!("\n| `{table}` |")), "{table}");
     }
 }

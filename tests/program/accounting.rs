@@ -5,7 +5,7 @@ use std::fs;
 use andante_testkit::cluster::until;
 use serde_json::{Value, json};
 
-use crate::common::desk::Desk;
+use crate::common::{desk::Desk, slate};
 
 /// A campaign whose plan never holds back a placement.
 fn create(desk: &Desk, name: &str, options: &str) {
@@ -28,7 +28,7 @@ fn a_late_play_bills_while_money_is_left_and_is_unfunded_afterwards() {
     let short =
         ["allowance_life_max_ms=5000", "skew_margin_ms=100", "close_grace_ms=0"].map(|s| format!("--set=settings.{s}"));
     let desk = Desk::with_args(&short.each_ref().map(String::as_str));
-    create(&desk, "c", "--hold-ms 10s --late-window 1d");
+    create(&desk, "c", "--hold 10s --late-window 1d");
     let [first, second] = ["c"; 2].map(|track| desk.place(track));
     desk.run("campaign pause c");
     until("the tokens to expire", || (ledger(&desk, "c")["open_allowances"] == 0).then_some(()));
@@ -87,10 +87,23 @@ fn an_adjustment_is_booked_once_and_a_statement_rounds_the_owners_sum() {
 fn an_adjustment_warns_only_about_an_owner_that_nothing_names() {
     let desk = Desk::new();
     create(&desk, "c", "--start +30m");
-    desk.run("owner set-credit prepaid 0");
+    desk.run("owner set-terms prepaid --set credit-limit=0");
     let warns =
         |owner| desk.attempt(&format!("adjust {owner} --owner {owner} --credit 1 --reason r")).1.contains("spelling");
     assert_eq!(["o", "prepaid", "misspelt"].map(warns), [false, false, true]);
+}
+
+#[test]
+fn clearing_an_offset_changes_no_terms() {
+    let desk = Desk::new();
+    desk.run("owner set-terms north --set min-price=0.02 --set credit-limit=10.00");
+    for owner in ["north", "without-terms"] {
+        let own_terms = || desk.json(&format!("owner get {owner}"))["owner"]["own_terms"].take();
+        let before = own_terms();
+        desk.run(&format!("owner set-terms {owner} --clear-offset"));
+        assert_eq!(own_terms(), before, "{owner}");
+    }
+    assert_says(desk.attempt("owner set-terms --default --clear-offset"), 2, &["--clear-offset"]);
 }
 
 #[test]
@@ -177,7 +190,7 @@ fn lift_says_how_to_start_and_then_how_much_data_it_needs() {
     assert_says(desk.attempt("lift c"), 0, &["The lift of c is unknown", "hold out a share of the listeners"]);
     for (listener, flag) in ["--measures-lift", "--hold-out"].repeat(4).into_iter().enumerate() {
         until("a placement", || {
-            let offers = desk.json(&format!("score --listener l{listener} --market SE --candidate c:1 --offers"));
+            let offers = desk.json(&format!("{} --offers", slate::command_for(&format!("l{listener}"), "c")));
             let (code, _) = desk.attempt(&format!("claim {flag} -- {}", offers["offers"][0]["quote"].as_str()?));
             (code == Some(0)).then_some(())
         });

@@ -38,7 +38,10 @@ fn the_last_hour_survives_restarts_and_a_bundle_survives_the_loss_of_the_majorit
     // The metric says how many calls there were, because the command may repeat one.
     let mut scored = 0;
     for i in [0, 2] {
-        cluster.command(i, &["score", "--listener", "l", "--market", "SE", "--candidate", "t:0.9"]);
+        cluster.command(
+            i,
+            &["score", "--listener", "l", "--market", "SE", "--candidate", "t:0.9", "--slate-length", "1", "--offers"],
+        );
         scored += cluster.members[i].metric(r#"andante_rpc_duration_seconds_count{method="Score"}"#).unwrap() as u64;
     }
     cluster.command(1, &["cluster", "settings", "--set", "heal_after_ms=30m"]);
@@ -76,7 +79,7 @@ fn the_last_hour_survives_restarts_and_a_bundle_survives_the_loss_of_the_majorit
     cluster.kill(2);
     let file = cluster.dir().join("bundle.json");
     let addresses = cluster.addresses().join(",");
-    let bundle = ["debug", "bundle", "--addr", &addresses, "--timeout-ms", "5s", "--out", file.to_str().unwrap()];
+    let bundle = ["debug", "bundle", "--addr", &addresses, "--timeout", "5s", "--out", file.to_str().unwrap()];
     let written = cluster.json(0, &bundle);
     let read: Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
@@ -128,13 +131,13 @@ fn a_bundle_has_no_secret_and_only_operators_get_one() {
 
     let label = node.run("access token create label --role campaign --owner northlight");
     let reader = node.run("access token create office --role reader --all-owners");
-    node.run("owner set-credit northlight 500.00");
+    node.run("owner set-terms northlight --set credit-limit=500.00");
     node.run("campaign create spring --owner northlight --track t --end +3d --budget 500.00 --price 0.02");
     let placement = until("a placement", || {
         let score = format!("{} --json", slate::command_for(LISTENER, "t"));
         slate::token(&serde_json::from_str(&node.run(&score)).ok()?)
     });
-    node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {placement}"));
+    node.run(&format!("outcome --kind stream --length 187s --last -- {placement}"));
     node.run("access rotate-keys");
     // An operator pastes secrets where they do not belong.
     node.run(&format!("cluster cordon 1 --reason pasted,{reader},s3://id:{BUCKET_KEY}@music"));

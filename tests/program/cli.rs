@@ -153,7 +153,7 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
     let names: Vec<&str> =
         listed["campaigns"].as_array().expect("a list").iter().filter_map(|c| c["spec"]["name"].as_str()).collect();
     assert_eq!((code, names), (0, vec!["c1", "c3"]));
-    let (code, listed, _) = node.andante(&["campaign", "list", "--phase", "paused", "--limit", "1", "--json"]);
+    let (code, listed, _) = node.andante(&["campaign", "list", "--state", "paused", "--limit", "1", "--json"]);
     assert_eq!((code, &listed["campaigns"][0]["spec"]["name"]), (0, &Value::from("c1")));
     assert_eq!(listed["more"], false, "the other campaign is not paused");
     for (state, expected) in
@@ -179,11 +179,14 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
         "t1:0.7",
         "--model",
         "tower-3",
-        "--slots",
+        "--slate-length",
         "1",
         "--json",
     ]);
-    assert_eq!((code, &scored["scores"][1]["track_id"]), (0, &Value::from("t1")));
+    assert_eq!(
+        (code, &scored["tracks"][0]["track_id"], &scored["tracks"][0]["relevance"]),
+        (0, &json!("t1"), &json!(0.7))
+    );
     let (code, reported, _) = node.andante(&["outcome", "AAAA", "--kind", "skip", "--json"]);
     assert_eq!((code, &reported["results"][0]["status"]), (4, &Value::from("INVALID_TOKEN")));
     let (code, info, _) = node.andante(&["server", "info", "--json"]);
@@ -203,7 +206,8 @@ fn offers_are_piped_into_claims_and_their_plays_are_billed() {
     node.create("c", &["--track", "t", "--frequency-cap", "none"]);
     let run = |line: &str| node.andante(&line.split(' ').collect::<Vec<_>>());
     let show = |line: &str| node.shown(&line.split(' ').collect::<Vec<_>>());
-    let score = "score --listener l --market SE --candidate t:0.9,other:-0.003 --offers --arm 3 --json";
+    let score = "score --listener l --market SE --candidate t:0.999,a:1,b:1,c:1,d:1,e:1,other:-0.003 --slate-length 5 \
+                 --offers --arm 3 --json";
     let claim = |more: &[&str]| {
         until("a placement", || {
             let mut scoring = node.command(&score.split(' ').collect::<Vec<_>>());
@@ -220,7 +224,7 @@ fn offers_are_piped_into_claims_and_their_plays_are_billed() {
 
     let placement = claim(&[]);
     assert_eq!((&placement["track_id"], &placement["price_micros"]), (&json!("t"), &json!(2_000)));
-    let played = show(&format!("outcome {} --kind stream --stream-ms 3m --last", token(&placement)));
+    let played = show(&format!("outcome {} --kind stream --length 3m --last", token(&placement)));
     assert_eq!(played, (0, "BILLED\nbilled 0.002\n".to_owned()));
 
     let [short, long] = [claim(&["--hold", "1m"]), claim(&[])].map(|placement| token(&placement));
@@ -242,7 +246,7 @@ fn offers_are_piped_into_claims_and_their_plays_are_billed() {
     let offered = until("an offer", || Some(run(score).1).filter(|reply| reply["offers"][0].is_object()));
     node.write("offers.json", offered.to_string());
     assert_eq!(run("campaign pause c").0, 0);
-    let explain = "score --listener l --market SE --candidate t:0.9 --offers --explain";
+    let explain = "score --listener l --market SE --candidate t:0.9,a:1 --slate-length 1 --explain";
     until("the pause to be explained", || show(explain).1.contains("NOT_ACTIVE").then_some(()));
     let (code, refused) = show("claim --file offers.json");
     assert!(code == 4 && refused.starts_with("t: NOT_RUNNING"), "{code}: {refused}");
@@ -288,10 +292,13 @@ fn errors_name_what_was_typed_and_give_amounts_in_both_units() {
             "d: budget_micros: must be at least as high as the price, which is 0.00002 (20 micros)",
         ),
         ("campaign import no-end.csv", 4, "line 2, d: end: is required"),
-        ("score --listener l --market SE --candidate t:1,:1", 4, "--candidate, track id of entry 2: "),
-        ("score --listener l --market SE --candidate t:1,:1 --offers", 4, "--candidate, entry 2: "),
-        ("score --listener l --market SE --candidate t:1 --offers --slots 1", 4, "--slots: "),
-        ("score --listener l --market SE --candidate t:0.9,u:-0.003", 0, "nothing can be billed. Add --offers"),
+        ("score --listener l --market SE --candidate t:1,:1 --slate-length 1", 4, "--candidate, track id of entry 2: "),
+        (
+            "score --listener l --market SE --candidate t:1,:1 --slate-length 1 --offers",
+            4,
+            "--candidate, track id of entry 2: ",
+        ),
+        ("score --listener l --market SE --candidate t:1 --slate-length 501", 4, "--slate-length: "),
         ("claim AAAA --hold 2h", 4, "--hold: "),
         ("claim AAAA", 4, "quote 1: INVALID_QUOTE"),
         ("claim", 2, "no quote was given"),
@@ -346,7 +353,7 @@ fn saved_again(table: &str) -> String {
 #[test]
 fn campaigns_go_to_a_spreadsheet_and_back() {
     let node = Node::start();
-    node.create("2026-01", &["--track", "007", "--market", "SE,NO", "--label", "genre=folk,lang=sv"]);
+    node.create("2026-01", &["--track", "007", "--market", "SE,NO", "--tag", "genre=folk,lang=sv"]);
     node.create("spring-ep", &["--track", "nl-01, nl-02", "--relevance-floor", "0.25"]);
     node.create("paused", &["--track", "p"]);
     node.create("over", &["--track", "o"]);
@@ -394,12 +401,12 @@ fn campaigns_go_to_a_spreadsheet_and_back() {
 #[test]
 fn options_and_files_mean_what_people_write() {
     let node = Node::start();
-    let spec = node.create("a", &["--track", "a-1, a-2", "--label", "genre=folk,lang=sv", "--market", "se"]);
+    let spec = node.create("a", &["--track", "a-1, a-2", "--tag", "genre=folk,lang=sv", "--market", "se"]);
     assert_eq!(spec["track_ids"], json!(["a-1", "a-2"]));
     assert_eq!((&spec["labels"], &spec["markets"]), (&json!({"genre": "folk", "lang": "sv"}), &json!(["SE"])));
 
     let update = |more: &[&str]| node.shown(&[&["campaign", "update", "a"][..], more].concat());
-    let (code, text) = update(&["--add-track", "a-3", "--remove-label", "lang"]);
+    let (code, text) = update(&["--add-track", "a-3", "--remove-tag", "lang"]);
     assert!(code == 0 && text.contains("changed        tracks: added a-3"), "{text}");
     assert!(text.contains("changed        labels: removed lang=sv"), "{text}");
     let (code, text) = update(&["--track", "a-4"]);
@@ -436,7 +443,7 @@ fn a_change_of_owner_for_several_campaigns_shows_the_warnings_of_each() {
 fn many_campaigns_change_at_once() {
     let node = Node::start();
     for name in ["a", "b", "c"] {
-        node.create(name, &["--track", name, "--label", "season=spring"]);
+        node.create(name, &["--track", name, "--tag", "season=spring"]);
     }
     node.create("other", &["--track", "x"]);
     assert_eq!(node.andante(&["campaign", "update", "other", "--owner", "somebody"]).0, 0);
@@ -455,11 +462,11 @@ fn many_campaigns_change_at_once() {
     let (code, paused, _) = campaign(&["pause", "a", "b,c"]);
     assert_eq!((code, &paused["done"], state("b")), (0, &json!(3), json!("PAUSED")));
 
-    let (code, text) = node.shown(&["campaign", "update", "--for-label", "season=spring", "--budget", "9.00"]);
+    let (code, text) = node.shown(&["campaign", "update", "--for-tag", "season=spring", "--budget", "9.00"]);
     assert!(code == 0 && text.contains("budget 5.00 -> 9.00") && text.ends_with("3 done, 0 failed\n"), "{text}");
-    assert_eq!(campaign(&["end", "--for-label", "season"]).0, 4, "ending several campaigns needs a yes");
-    assert_eq!(campaign(&["end", "--for-label", "season", "--yes"]).0, 0);
-    assert_eq!(campaign(&["pause", "--for-label", "season"]).0, 3, "they are over");
+    assert_eq!(campaign(&["end", "--for-tag", "season"]).0, 4, "ending several campaigns needs a yes");
+    assert_eq!(campaign(&["end", "--for-tag", "season", "--yes"]).0, 0);
+    assert_eq!(campaign(&["pause", "--for-tag", "season"]).0, 3, "they are over");
     assert_eq!(campaign(&["pause", "--for-owner", "nobody"]).0, 3);
     assert_eq!(campaign(&["pause", "a", "--for-owner", "label"]).0, 2, "which of them?");
     assert_eq!(campaign(&["delete", "a", "other"]).0, 4, "deleting several campaigns needs a yes");
@@ -513,9 +520,9 @@ fn commands_end_when_nobody_reads_them_and_write_no_control_codes() {
     let node = Node::start();
     node.create("a", &["--track", "t"]);
     for args in [
-        &["campaign", "watch", "a", "--every", "100"][..],
-        &["campaign", "watch", "a", "--every", "100", "--json"],
-        &["cluster", "status", "--watch", "--every", "1000"],
+        &["campaign", "watch", "a", "--every", "100ms"][..],
+        &["campaign", "watch", "a", "--every", "100ms", "--json"],
+        &["cluster", "status", "--watch", "--every", "1000ms"],
     ] {
         let mut watching = node.command(args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("starts");
         let mut line = String::new();
@@ -597,7 +604,7 @@ fn wrong_usage_and_help_have_their_own_exit_codes() {
     assert_eq!(code(&["completions", "bash"]), Some(0));
     assert_eq!(code(&["nonsense"]), Some(2));
     assert_eq!(code(&["score"]), Some(2));
-    assert_eq!(code(&["bench", "--candidates", "30", "--slots", "31"]), Some(2));
+    assert_eq!(code(&["bench", "--candidates", "30", "--promoted", "31"]), Some(2));
 }
 
 #[test]
@@ -620,7 +627,7 @@ fn a_token_and_the_authority_get_a_caller_through_tls() {
     // The client finds the address that answers.
     let addresses = format!("127.0.0.1:1,localhost:{port}");
     let list = |more: &[&str]| {
-        let fixed = ["campaign", "list", "--json", "--timeout-ms", "5000", "--addr", &addresses];
+        let fixed = ["campaign", "list", "--json", "--timeout", "5s", "--addr", &addresses];
         node.andante(&[&fixed[..], more].concat())
     };
     let (code, listed, error) = list(&["--ca", &ca, "--token-file", &token]);

@@ -31,9 +31,10 @@ fn the_rust_client_holds_out_listeners_reverses_plays_and_drops_keys() {
     for listener in (0..20).map(|number| format!("listener-{number}")) {
         let request = RankRequest::new(&listener, "radio", "SE", [("other-7", 1.0), ("nl-01", 0.99)]);
         let (first, placement) = until("a placement", || {
-            let ranking = runtime.block_on(client.promote(&request, 1, &hold_out)).expect("ranks");
-            let placement = ranking.held_out().next().or(ranking.top(1)[0].placement.as_ref())?.clone();
-            Some((ranking.top(1)[0].track_id.clone(), placement))
+            let slate = runtime.block_on(client.build_slate(&request, 1, &hold_out));
+            assert!(slate.error.is_none(), "{slate:?}");
+            let placement = slate.held_out.first().or(slate.tracks[0].placement.as_ref())?.clone();
+            Some((slate.tracks[0].track_id.clone(), placement))
         });
         let (group, expected) =
             if hold_out.contains(&listener) { (&mut held_out, "other-7") } else { (&mut promoted, "nl-01") };
@@ -144,7 +145,7 @@ fn the_service_configuration_repeats_all_calls_but_those_that_count_each_time() 
         }
     }
     once.sort();
-    assert_eq!(once, ["Claim", "CreateJoinToken", "CreateToken", "RotateTokenKeys", "Score"]);
+    assert_eq!(once, ["Claim", "CreateJoinToken", "CreateToken", "RotateTokenKeys"]);
     endless.sort();
     assert_eq!(endless, ["ReadFeed", "WatchDecisions", "WatchPacing"]);
 }

@@ -148,7 +148,7 @@ fn clients_keep_the_old_authority_until_the_switch_and_running_commands_follow_t
     write(&node, "token", &node.operator);
     write(&node, "old.pem", &node.authority_pem);
     let succeeds = |node: &Guarded, ca| with_files(node, ca, "campaign list").output().expect("runs").status.success();
-    let mut follower = Running::start(&node, "feed", "feed read audit --follow --timeout-ms 10m");
+    let mut follower = Running::start(&node, "feed", "feed read audit --follow --timeout 10m");
     follower.until_it_prints("Created the reader", 1);
 
     node.run("access replace-ca start --wait 10m");
@@ -186,7 +186,7 @@ fn running_commands_go_on_if_their_token_is_revoked_right_after_its_file_has_cha
     write(&node, "token", &old);
     create(&node, "first");
     let mut commands = [
-        ("watch", "campaign watch first --interval-ms 100 --json", "settled_micros"),
+        ("watch", "campaign watch first --every 100ms --json", "settled_micros"),
         ("status", "cluster status --watch --json", "verdict"),
         ("feed", "feed read audit --follow", "Created the reader"),
         ("exporter", "feed run export --every 1s", "Exporting to"),
@@ -249,8 +249,11 @@ fn an_expired_certificate_shows_in_the_status_the_metrics_and_the_log() {
 }
 
 #[test]
-fn an_unfinished_upgrade_keeps_its_authority_and_says_how_to_finish() {
-    let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1).with_args(&["--feature-level", "4"]));
-    assert_fails(andante(&cluster, &["access", "replace-ca", "start"]), REFUSED, "Run `andante cluster finalize`");
-    assert_eq!(step(&cluster, "status")["stage"], "single");
+fn a_cluster_that_waits_for_its_upgrade_keeps_its_authority() {
+    let cluster = Cluster::start(Setup::new(ANDANTE, 1, 1).with_args(&["--feature-level", "7"]));
+    let authority = || cluster.command(0, &["access", "ca"]).stdout;
+    let before = authority();
+    let start = andante(&cluster, &["access", "replace-ca", "start", "--timeout", "2s"]);
+    assert_fails(start, UNAVAILABLE, "serves nothing until every node runs this program");
+    assert_eq!(authority(), before);
 }

@@ -2,11 +2,12 @@
 //! directory that its program left when it was killed at work, and what must be read from it. `make.sh` creates them.
 
 use std::{
+    collections::BTreeMap,
     path::{Path, PathBuf},
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use andante_base::feature::FEATURE_LEVEL;
+use andante_base::feature::{FEATURE_LEVEL, PREVIOUS_RELEASE};
 use andante_testkit::cluster::{Cluster, Setup, until};
 use serde_json::{Value, json};
 
@@ -35,7 +36,7 @@ fn setup(level: u32) -> Setup {
 /// Reports a stream, and returns the result.
 fn report(cluster: &Cluster, token: &Value, stream_ms: &str) -> Value {
     let token = token.as_str().expect("a token");
-    cluster.json(0, &["outcome", token, "--kind", "stream", "--stream-ms", stream_ms])["results"][0].take()
+    cluster.json(0, &["outcome", token, "--kind", "stream", "--length", &format!("{stream_ms}ms")])["results"][0].take()
 }
 
 /// Checks that `new` contains everything of `old`. `new` may have fields that later programs added.
@@ -136,6 +137,53 @@ fn an_older_cluster_keeps_its_rules_until_the_operator_applies_the_defaults() {
         assert!(spec["frequency_cap"] == 3 && spec["late_window_ms"] != 0, "level {level}: {spec}");
         assert!(!is_told(), "level {level}");
     }
+}
+
+/// The content of every file below a folder.
+fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(folder).expect("lists") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            files.extend(contents(&path));
+        } else {
+            files.insert(path.clone(), std::fs::read(path).expect("reads"));
+        }
+    }
+    files
+}
+
+#[test]
+fn an_upgrade_cannot_be_held_on_data_from_before_the_previous_release() {
+    for level in 1..PREVIOUS_RELEASE {
+        let mut cluster = Cluster::stopped(setup(level).with_args(&["--hold-upgrade"]));
+        let before = contents(&cluster.members[0].data_dir);
+        cluster.run(0);
+        assert!(cluster.until_ready_or_ended(0).is_err_and(|status| !status.success()), "level {level}");
+        let logged = cluster.members[0].logged();
+        assert!(logged.contains("an upgrade can be held only from level 8 on"), "level {level}: {logged}");
+        let after = contents(&cluster.members[0].data_dir);
+        let changed: Vec<_> =
+            before.keys().chain(after.keys()).filter(|path| before.get(*path) != after.get(*path)).collect();
+        assert!(changed.is_empty(), "level {level}: {changed:?}");
+    }
+    let held = Cluster::start(setup(PREVIOUS_RELEASE).with_args(&["--hold-upgrade"]));
+    assert_eq!(held.until_healthy().feature_level, PREVIOUS_RELEASE);
+    held.command(0, &["cluster", "finalize"]);
+    held.until_status("the newest level", |status| status.feature_level == FEATURE_LEVEL);
+}
+
+#[test]
+fn a_token_of_level_4_has_an_id_that_joins_with_the_feed_and_reverses_nothing() {
+    let cluster = Cluster::start(setup(4));
+    let billed = report(&cluster, &sample_json(4, "json")["open_token"], "60000");
+    let id = billed["placement_id"].as_str().expect("an id");
+    let rows = feed_rows(&cluster.command(0, &["feed", "read", "invoices", "--json"]).stdout);
+    assert_eq!(rows.iter().filter(|row| row["kind"] == "billing" && row["placement_id"] == id).count(), 1);
+    let refused = cluster.try_command(0, &["reverse", id, "--reason", "fraud", "--json"]);
+    let refused: Value = serde_json::from_slice(&refused.stdout).expect("JSON");
+    let result = &refused["results"][0];
+    assert!(result["status"] == "INVALID_TOKEN" && result["detail"].to_string().contains("with its token"), "{result}");
 }
 
 /// Parses the rows of a feed and sorts them, because the rows of different shards come in any order.
@@ -358,7 +406,7 @@ fn check_block(cluster: &Cluster) {
     run("campaign create new --owner label --track u-running,free --end +1h --budget 1000000.00 --price 0.01");
     let score = "score --listener anna --market DE --candidate a:1,b:1,c:1,d:1,u-running:0.9999,free:0.999";
     let promoted = until("a placement", || {
-        let slate = run(&format!("{score} --slate-length 4 --build-slate"));
+        let slate = run(&format!("{score} --slate-length 4"));
         let tracks = slate["tracks"].as_array()?.iter().filter(|track| track["placement"].is_object());
         Some(tracks.map(|track| track["track_id"].clone()).collect::<Vec<_>>()).filter(|tracks| !tracks.is_empty())
     });

@@ -78,7 +78,7 @@ fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_n
     desk.run("track block kept --reason dispute");
     desk.run("track block kept --owner =o --reason rights");
     desk.run("owner set-terms --default --set min-price=0.03");
-    desk.run("owner set-credit =o 0");
+    desk.run("owner set-terms =o --set credit-limit=0");
     desk.run("owner pay =o 5.00 --reference first");
     desk.run("owner suspend late-payer --reason overdue");
     let money = |desk: &Desk| {
@@ -96,7 +96,8 @@ fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_n
     restored.run("owner pay =o 5.00 --reference first");
     let (code, said) =
         restored.attempt("campaign create new --owner =o --track t --end +1h --budget 6.00 --price 1.00");
-    assert!(code == Some(4) && said.contains("a free credit of 5.00"), "{said}");
+    // The payment has counted once, and two plays are billed.
+    assert!(code == Some(4) && said.contains("a free credit of 4.96"), "{said}");
     for line in ["campaign changes gone", "track blocked", "track blocked --with-owners", "owner list"] {
         assert_eq!(restored.json(line), desk.json(line), "{line}");
     }
@@ -113,4 +114,20 @@ fn the_exit_code_of_a_change_of_many_campaigns_says_whether_anything_changed() {
         assert_eq!(codes, [Some(4), Some(8), Some(4)], "{change}");
     }
     assert!(desk.run("campaign pause a --dry-run").contains("0 would change, 1 would stay the same"));
+}
+
+#[test]
+fn a_dry_run_of_several_updates_adds_their_budgets_up_against_the_credit() {
+    let desk = Desk::new();
+    desk.run("owner set-terms north --set credit-limit=100.00");
+    for name in ["a", "b"] {
+        desk.run(&format!("campaign create {name} --owner north --track {name} --end +9d --budget 10.00 --price 0.02"));
+    }
+    assert_eq!(desk.attempt("campaign update a b --budget 50.00 --dry-run").0, Some(0));
+    // Each of these budgets fits by itself.
+    assert_eq!(desk.attempt("campaign update b --budget 60.00 --dry-run").0, Some(0));
+    let (code, said) = desk.attempt("campaign update a b --budget 60.00 --dry-run");
+    assert!(code == Some(4) && said.matches("failed: ").count() == 1 && said.contains("credit"), "{code:?}: {said}");
+    assert_eq!(["a", "b"].map(|name| desk.setting(name, "budget_micros")), [10_000_000; 2]);
+    assert_eq!(desk.attempt("campaign update a b --budget 60.00").0, Some(8), "the real change also refuses one");
 }

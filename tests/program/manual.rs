@@ -3,7 +3,7 @@
 //! After a change of metrics, configuration keys or exit codes write the tables anew:
 //! `ANDANTE_GENERATE=1 cargo test --test program manual`
 
-use std::{collections::BTreeSet, fs, io::Cursor, path::Path};
+use std::{collections::BTreeSet, fs, path::Path};
 
 use andante_base::{
     config,
@@ -13,14 +13,11 @@ use andante_base::{
     settings::{ClusterSettings, Kind},
 };
 use andante_cli::exit_code;
-use andante_tools::trace::{Format, Reader};
 
 use crate::pages::{PAGES, Page, repository};
 
-const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yaml");
 const RECOMMENDED_ALERTS: &str = include_str!("../../deploy/prometheus/recommended-alerts.yaml");
 const TESTS_OF_RECOMMENDED_ALERTS: &str = include_str!("../../deploy/prometheus/recommended-alerts.test.yaml");
-const TESTS_OF_ALERTS: &str = include_str!("../../deploy/prometheus/alerts.test.yaml");
 
 fn page(path: &str) -> &'static Page {
     PAGES.iter().find(|page| page.path == path).unwrap_or_else(|| panic!("there is no page {path}"))
@@ -147,40 +144,20 @@ fn every_path_that_is_named_exists() {
     }
 }
 
-#[test]
-fn the_example_trace_is_one() {
-    let example = page("src/docs/reference/older-interfaces.md")
-        .text
-        .rsplit_once("```csv\n")
-        .unwrap()
-        .1
-        .split_once("```")
-        .unwrap()
-        .0;
-    let input = Box::new(Cursor::new(example.as_bytes().to_vec()));
-    let rows: Vec<_> = Reader::new(Path::new("README.md"), input, Format::Csv).unwrap().map(Result::unwrap).collect();
-    assert_eq!(rows.len(), 3);
-    assert!(rows[2].click && rows[2].hour == Some(15));
-}
-
 fn alerts(rules: &str) -> Vec<&str> {
     rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect()
 }
 
 #[test]
 fn every_alert_has_a_section_and_a_test() {
-    for (rules, tests, runbook) in [
-        (RECOMMENDED_ALERTS, TESTS_OF_RECOMMENDED_ALERTS, "src/docs/operate/alerts.md"),
-        (ALERTS, TESTS_OF_ALERTS, "deploy/alerts.md"),
-    ] {
-        assert!(!alerts(rules).is_empty());
-        for alert in alerts(rules) {
-            let section = format!("\n### {alert}\n");
-            assert!(page(runbook).text.contains(&section), "{alert} has no section in {runbook}");
-            let link = format!("runbook: {runbook}#{}\n", alert.to_lowercase());
-            assert!(rules.contains(&link), "{alert} does not lead to its section");
-            assert!(tests.contains(&format!("- alertname: {alert}\n")), "{alert} is not tested");
-        }
+    let runbook = "src/docs/operate/alerts.md";
+    assert!(!alerts(RECOMMENDED_ALERTS).is_empty());
+    for alert in alerts(RECOMMENDED_ALERTS) {
+        let section = format!("\n### {alert}\n");
+        assert!(page(runbook).text.contains(&section), "{alert} has no section in {runbook}");
+        let link = format!("runbook: {runbook}#{}\n", alert.to_lowercase());
+        assert!(RECOMMENDED_ALERTS.contains(&link), "{alert} does not lead to its section");
+        assert!(TESTS_OF_RECOMMENDED_ALERTS.contains(&format!("- alertname: {alert}\n")), "{alert} is not tested");
     }
 }
 
@@ -210,9 +187,8 @@ fn every_metric_that_is_named_exists() {
         ["deploy/", "src/docs/operate/", "src/docs/reference/"].iter().any(|folder| page.path.starts_with(folder))
     };
     let pages = PAGES.iter().filter(is_for_operators).map(|page| page.text.as_str());
-    let words = pages
-        .chain([RECOMMENDED_ALERTS, ALERTS])
-        .flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
+    let words =
+        pages.chain([RECOMMENDED_ALERTS]).flat_map(|text| text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for metric in words.filter(|word| word.starts_with("andante_")) {
         let name = metric.strip_suffix("_bucket").unwrap_or(metric);
         assert!(known.contains(name), "there is no metric {metric}");

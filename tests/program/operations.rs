@@ -212,7 +212,7 @@ fn a_campaign_is_watched_on_while_all_nodes_restart() {
     cluster.until_healthy();
     until("a campaign", || create(&cluster, "watched").status.success().then_some(()));
     let mut watch = Command::new(env!("CARGO_BIN_EXE_andante"));
-    watch.args(["campaign", "watch", "watched", "--interval-ms", "100", "--addr", &cluster.addresses().join(",")]);
+    watch.args(["campaign", "watch", "watched", "--every", "100ms", "--addr", &cluster.addresses().join(",")]);
     let mut watching = watch.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("starts");
     for i in 0..3 {
         assert!(cluster.terminate(i).success());

@@ -116,7 +116,6 @@ impl<'a> Place<'a> {
             ("/etc/andante/andante.toml".to_owned(), repository("deploy/andante.toml")),
             ("/var/lib/andante".to_owned(), node.data_dir.display().to_string()),
             ("/var/backups/andante".to_owned(), dir.join("backup").display().to_string()),
-            ("tests/data/trace.csv".to_owned(), repository("tests/data/trace.csv")),
         ];
         Self { dir, environment: vec![("ANDANTE_ADDR", node.grpc.to_string())], names }
     }
@@ -220,7 +219,7 @@ fn until_settled(cluster: &Cluster) -> Value {
 /// Waits until the cluster's status is like this. One process that watches is cheaper than repeated commands.
 fn until_status(cluster: &Cluster, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
     let started = Instant::now();
-    let watch = "exec andante cluster status --watch --every-ms 1000 --json 2>&1";
+    let watch = "exec andante cluster status --watch --every 1000ms --json 2>&1";
     let mut shell = Command::new("sh");
     shell.args(["-c", watch]).env("PATH", path()).env("ANDANTE_ADDR", cluster.members[0].grpc.to_string());
     let mut watching = shell.stdout(Stdio::piped()).spawn().expect("a shell");
@@ -305,7 +304,7 @@ fn the_examples_for_a_single_node_come_true() {
 
 #[test]
 fn the_examples_of_a_first_campaign_come_true() {
-    // With the default deadline, a node on a very busy machine would refuse the replay's requests as an overload.
+    // With the default deadline, a node on a very busy machine would refuse the examples' requests as an overload.
     let mut cluster =
         Cluster::start(Setup::new(ANDANTE, 1, 16).with_args(&["--set", "settings.score_deadline_ms=60000"]));
     let dir = cluster.dir().to_owned();
@@ -316,7 +315,7 @@ fn the_examples_of_a_first_campaign_come_true() {
     let token = || slate::token(&json(&format!("{} --json", slate::command("nl-01")).split(' ').collect::<Vec<_>>()));
     place.environment.push(("TOKEN", token().expect("a placement")));
     place.run("placed", || ());
-    cluster.command(0, &["outcome", "--kind", "stream", "--stream-ms", "60000", "--", &until("a placement", token)]);
+    cluster.command(0, &["outcome", "--kind", "stream", "--length", "60s", "--", &until("a placement", token)]);
     place.run("billed", || ());
 
     assert!(cluster.terminate(0).success());

@@ -53,7 +53,7 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     assert_eq!(node.to_file(&seller, "owner add lowtide --set credit-limit=9.00", "again").0, 4);
     for line in [
         "owner add Lowtide",
-        "owner set-credit LOWTIDE 5.00",
+        "owner set-terms LOWTIDE --set credit-limit=5.00",
         "access token create typo --role campaign --owner Lowtide",
         "campaign create c --owner Lowtide --track song --budget 5.00 --price 0.01 --end +30d",
     ] {

@@ -98,7 +98,6 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("src/tools/demo/", "threads", "a client"),
     ("src/tools/demo/", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/market/shocks.rs", "randomness", "an offline tool with a seeded generator"),
-    ("src/tools/replay/", "threads", "a client"),
 ];
 
 /// Folders with sources.
@@ -143,6 +142,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "directory_setting",
             "listener_keys",
             "surface_list",
+            "commands",
             "feature",
             "calendar",
             "owners",

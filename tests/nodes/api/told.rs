@@ -54,36 +54,6 @@ async fn a_track_from_two_generators_is_placed_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_track_from_two_generators_is_scored_twice() {
-    let served = Served::start().await;
-    served.create(spec("c1")).await;
-    let candidate = |(track_id, relevance): (&str, f64)| v1::Candidate { track_id: track_id.into(), relevance };
-    let request = v1::ScoreRequest {
-        listener_id: "listener".into(),
-        surface: "radio".into(),
-        market: "SE".into(),
-        candidates: [("track-c1", 0.1), ("another", 0.5), ("track-c1", 0.5)].map(candidate).into(),
-        slots: 3,
-        ..Default::default()
-    };
-    let placed = async {
-        loop {
-            let answer = served.score().score(request.clone()).await.expect("scores").into_inner();
-            if !answer.placements.is_empty() {
-                return answer;
-            }
-            wait_a_moment().await;
-        }
-    };
-    let answer = tokio::time::timeout(TIMEOUT, placed).await.expect("a placement");
-    let tracks: Vec<&str> = answer.scores.iter().map(|score| score.track_id.as_str()).collect();
-    assert_eq!(tracks, ["track-c1", "another", "track-c1"]);
-    assert_eq!(answer.scores[0], answer.scores[2]);
-    assert_eq!(answer.placements.len(), 1);
-    served.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn hold_times_that_are_too_short_are_warned_of_with_one_that_works() {
     let served = Served::start().await;
     let create = |hold_ms| v1::CreateCampaignRequest {

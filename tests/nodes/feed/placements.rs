@@ -26,8 +26,8 @@ async fn a_day_later(served: &Served, clock: &Moved) {
 async fn claim(served: &Served, campaign: &str, listener: &str, claim: v1::ClaimRequest) -> (Vec<u8>, v1::Placement) {
     let router = served.node.router();
     let deadline = Instant::now() + TIMEOUT;
-    let mut request = score_request(&format!("track-{campaign}"), 0);
-    (request.offers, request.listener_id, request.arm) = (true, listener.into(), 7);
+    let track = format!("track-{campaign}");
+    let request = v1::ScoreRequest { listener_id: listener.into(), arm: 7, ..score_request(&track) };
     loop {
         assert!(Instant::now() < deadline, "there was no placement");
         if let Some(v1::Offer { quote, .. }) = router.score(&request, deadline).await.offers.pop() {
@@ -126,25 +126,34 @@ async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_i
 }
 
 #[tokio::test(start_paused = true)]
-async fn older_tokens_have_ids_that_join_with_the_feed_and_reverse_nothing() {
-    let trio = Trio::of_level(4, 1, Settings::default()).await;
-    let api = trio.serve(0).await;
-    let client = client(api.addr);
-    let request = v1::CreateCampaignRequest { request_id: "a".into(), spec: Some(eager("a", 0)) };
-    client.create_campaign(request).await.expect("creates");
-    create_reader(&client, "r").await;
-    let v1::Placement { token, placement_id, .. } = trio.place(0, "a").await;
-    client.report(streamed(&token).events).await.expect("reports");
-    assert_eq!((token[0], &read(&client, "r").await.0[0].placement_id), (2, &placement_id));
-    let refused = client.reverse_by_id(vec![placement_id], "fraud").await.expect("answers").remove(0);
-    assert!(refused.status == ReversalStatus::InvalidToken && refused.detail.contains("with its token"), "{refused:?}");
+async fn two_slates_with_equal_quotes_have_different_offer_ids() {
+    let served = Served::start().await;
+    let client = client(served.grpc);
+    slates::remove_cost_limit(&served.node).await;
+    served.create(eager("a", 0)).await;
+    served.place("track-a").await;
+    let mut log = client.watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
+    log.next().await.expect("starts");
 
-    let mut feed = FeedServiceClient::new(api.channel.clone());
-    let omitting = v1::CreateFeedReaderRequest { name: "r".into(), omits_listeners: true, ..Default::default() };
-    assert_eq!(why(feed.create_feed_reader(omitting).await).1, "UNSUPPORTED");
-    let token =
-        v1::CreateTokenRequest { name: "a".into(), roles: vec![v1::Role::Privacy.into()], ..Default::default() };
-    assert_eq!(why(AccessServiceClient::new(api.channel.clone()).create_token(token).await).1, "UNSUPPORTED");
+    // The clock stands still, and the campaign bids its boost cap, so both slates have the same quote.
+    let request = slates::request_of("anna", "track-a");
+    let first = slates::placements(&served.node, &request).await.remove(0);
+    let second = slates::placements(&served.node, &request).await.remove(0);
+    assert_eq!((first.score, first.expires_ms), (second.score, second.expires_ms));
+
+    let mut decisions = Vec::new();
+    let mut claims = Vec::<v1::ClaimRecord>::new();
+    while decisions.len() < 2 || claims.len() < 2 {
+        let message = timeout(TIMEOUT, log.next()).await.expect("comes").expect("no error");
+        decisions.extend(message.decisions);
+        claims.extend(message.claims);
+    }
+    let offered: Vec<&str> = decisions.iter().map(|decision| &*decision.bids[0].offer_id).collect();
+    assert_ne!(offered[0], offered[1]);
+    let claimed: Vec<_> = claims.iter().map(|claim| (&*claim.offer_id, &*claim.placement_id)).collect();
+    assert_eq!(claimed, [(offered[0], &*first.placement_id), (offered[1], &*second.placement_id)]);
+    drop(log);
+    served.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -277,7 +277,7 @@ async fn the_unissued_tokens_of_a_crashed_node_are_no_missing_reports() {
         fixture.create(proto::Spec { end_ms, budget_micros: 1 << 44, ..fixture::spec(name) }).await;
     }
     for _ in 0..500 {
-        fixture.score(&v1::ScoreRequest { offers: true, ..fixture::preview("track-a") }).await;
+        fixture.score(&fixture::request("track-a").into_score_request()).await;
         wait_a_moment().await;
     }
     let fixture = fixture.crash().await;

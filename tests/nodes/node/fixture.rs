@@ -226,11 +226,9 @@ pub(crate) fn request(track: &str) -> v1::BuildSlateRequest {
     v1::BuildSlateRequest { market: "DE".into(), ..slates::request_of("somebody", track) }
 }
 
-/// A request for scores that cannot be billed.
-pub(crate) fn preview(track: &str) -> v1::ScoreRequest {
-    let candidates = vec![v1::Candidate { track_id: track.into(), relevance: 1.0 }];
-    let v1::BuildSlateRequest { listener_id, surface, market, .. } = request(track);
-    v1::ScoreRequest { listener_id, surface, market, candidates, ..Default::default() }
+/// The same as a trial, which counts nothing.
+pub(crate) fn dry_run(track: &str) -> v1::ScoreRequest {
+    v1::ScoreRequest { dry_run: true, ..request(track).into_score_request() }
 }
 
 pub(crate) fn events(events: &[(&[u8], OutcomeKind, u64)]) -> v1::ReportRequest {

@@ -2,7 +2,7 @@
 
 use andante_api::v1::ScoreRequest;
 
-use super::fixture::{Fixture, preview, request};
+use super::fixture::{Fixture, dry_run, request};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -21,7 +21,7 @@ async fn requests_for_placements_are_remembered_by_market_when_their_node_is_gon
     assert!(known(&fixture).is_empty());
 
     fixture.placements(&request("track")).await;
-    fixture.score(&ScoreRequest { market: "SE".into(), ..preview("track") }).await;
+    fixture.score(&ScoreRequest { market: "SE".into(), ..dry_run("track") }).await;
     fixture.clock.pass(HOUR_MS / 2);
     let fixture = fixture.restart().await;
     assert_eq!(known(&fixture), ["DE"], "nobody asked for placements in SE");

@@ -1,15 +1,20 @@
 //! The journals of owners, through the API.
 
 use andante_api::v1::{self, CampaignSpec, FeedRowKind, OwnerTerms, Role};
-use andante_base::{owners::has_accounts, rpc::Method};
+use andante_base::{
+    owners::{self, has_accounts},
+    records::{OwnerRecord, Payment},
+    rpc::Method,
+};
 use andante_client::{Client, ClientConfig};
 use andante_testkit::{
-    served::{Served, spec},
+    served::{Served, TIMEOUT, spec},
     trio::{Trio, streamed},
 };
 use andante_virtual_time::caller_env;
 use futures::future::join_all;
-use tokio::time::{Duration, sleep};
+use prost::Message as _;
+use tokio::time::{Duration, Instant, sleep};
 
 use super::{Caller, opt_ins::change, terms::guarded};
 
@@ -263,4 +268,30 @@ async fn a_first_register_says_which_campaigns_and_opt_ins_it_stops() {
         let stopped = put.stopped.iter().map(|it| format!("{}:{}", it.campaign, it.examples.join(",")));
         assert_eq!(Vec::from_iter(stopped).join(" "), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_migrated_offset_stays_until_it_is_cleared() {
+    let served = Served::start().await;
+    let client = connect(served.grpc);
+    // In an older release, a limit below the payments has replaced them.
+    let payments = vec![Payment { reference: 1, micros: 30 }];
+    let old = OwnerRecord { name: "label".into(), credit_limit_micros: Some(10), payments, ..OwnerRecord::default() };
+    owners::restore(served.node.host(), &[old.encode_to_vec()], Instant::now() + TIMEOUT).await.expect("stores");
+    let offset_and_credit = async || {
+        let request = v1::GetOwnerRequest { owner: "label".into(), with_usage: true };
+        let usage = client.get_owner(request).await.expect("reads").usage.expect("was asked for");
+        (usage.offset_micros, usage.free_credit_micros)
+    };
+    client.set_terms(limit("label", 20)).await.expect("sets");
+    assert_eq!(offset_and_credit().await, (30, Some(20)));
+    let clear = v1::SetTermsRequest { clear_offset: true, ..limit("label", 20) };
+    client.set_terms(v1::SetTermsRequest { dry_run: true, ..clear.clone() }).await.expect("checks");
+    assert_eq!(offset_and_credit().await, (30, Some(20)));
+    for _ in 0..2 {
+        client.set_terms(clear.clone()).await.expect("clears");
+        assert_eq!(offset_and_credit().await, (0, Some(50)));
+    }
+    drop(client);
+    served.stop().await;
 }

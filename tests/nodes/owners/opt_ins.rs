@@ -109,8 +109,7 @@ async fn a_label_has_one_selection_within_its_terms() {
     let limited = (Code::FailedPrecondition, reason::OWNER_LIMIT.to_owned());
     assert_eq!(why(label.select(&replace, "a").await), limited);
     operator.set_terms("label", OwnerTerms { max_opt_in_tracks: Some(4), ..OwnerTerms::default() }).await;
-    let credit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(1_000_000) };
-    operator.call::<_, ()>(Method::SetCreditLimit, credit).await.expect("sets");
+    operator.call::<_, ()>(Method::SetTerms, super::terms::credit_limit("label", 1_000_000)).await.expect("sets");
     assert_eq!(why(label.select(&replace, "a b c d e").await), limited);
 
     let shown =

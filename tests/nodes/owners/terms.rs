@@ -26,6 +26,16 @@ pub(super) fn bare(name: &str, budget: u64) -> CampaignSpec {
     CampaignSpec { owner: String::new(), price_micros: 0, hold_ms: 0, budget_micros: budget * UNIT, ..spec(name) }
 }
 
+/// Sets an owner's credit limit, and keeps its other terms.
+pub(super) fn credit_limit(owner: &str, micros: u64) -> v1::SetTermsRequest {
+    v1::SetTermsRequest {
+        owner: owner.into(),
+        terms: Some(OwnerTerms { credit_limit_micros: Some(micros.cast_signed()), ..OwnerTerms::default() }),
+        update_mask: Some(FieldMask { paths: vec!["credit_limit_micros".into()] }),
+        ..Default::default()
+    }
+}
+
 fn is_limited<T>(result: Result<T, Status>) -> bool {
     result.is_err_and(|status| why::<()>(Err(status)) == (Code::FailedPrecondition, reason::OWNER_LIMIT.into()))
 }
@@ -127,8 +137,7 @@ async fn spend_stays_booked_after_a_deletion_and_a_payment_counts_once() {
     let operator = Caller::operator(&served);
     let router = served.node.router();
     let deadline = Instant::now() + TIMEOUT;
-    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
-    operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
+    operator.call::<_, ()>(Method::SetTerms, credit_limit("label", 10 * UNIT)).await.expect("sets");
     let priced = |name, budget| CampaignSpec { budget_micros: budget * UNIT, price_micros: 4 * UNIT, ..spec(name) };
     // The flight is so short that the only play is due at once.
     operator.create(CampaignSpec { end_ms: served.node.now_ms() + 60_000, ..priced("a", 4) }).await;
@@ -166,8 +175,7 @@ async fn concurrent_writes_on_all_nodes_stay_within_the_credit_limit() {
     let apis = join_all((0..3).map(|node| trio.serve(node))).await;
     let connect = |address: String| Client::connect(caller_env(), ClientConfig::new([address])).expect("a client");
     let clients: Vec<Client> = apis.iter().map(|api| connect(api.addr.to_string())).collect();
-    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(5 * UNIT) };
-    clients[0].set_credit_limit(limit).await.expect("sets");
+    clients[0].set_terms(credit_limit("label", 5 * UNIT)).await.expect("sets");
     let usage = async |client: &Client| {
         let request = v1::GetOwnerRequest { owner: "label".into(), with_usage: true };
         client.get_owner(request).await.expect("reads").usage.expect("was asked for").booked_micros
@@ -195,7 +203,7 @@ async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other
         operator.create(CampaignSpec { owner: owner.into(), track_ids: vec!["t".into()], ..spec(name) }).await;
     }
     let stopped = async || {
-        let request = v1::ScoreRequest { explain: true, ..score_request("t", 0) };
+        let request = v1::ScoreRequest { explain: true, ..score_request("t") };
         let decisions = served.node.router().score(&request, Instant::now() + TIMEOUT).await.decisions.into_iter();
         decisions.filter(|one| one.reason() == DecisionReason::TrackBlocked).map(|one| one.campaign).collect::<Vec<_>>()
     };
@@ -254,7 +262,8 @@ async fn concurrent_changes_of_different_terms_merge_and_an_old_etag_is_refused(
     let set = async |field: &str, terms: OwnerTerms, etag: &str| {
         let owner = "label".into();
         let update_mask = Some(FieldMask { paths: vec![field.into()] });
-        let request = v1::SetTermsRequest { owner, terms: Some(terms), dry_run: false, update_mask, etag: etag.into() };
+        let request =
+            v1::SetTermsRequest { owner, terms: Some(terms), update_mask, etag: etag.into(), ..Default::default() };
         operator.call::<_, v1::SetTermsResponse>(Method::SetTerms, request).await.map(|set| set.owner.expect("is set"))
     };
     let read = operator.set_terms("label", OwnerTerms::default()).await.owner.expect("is set");
@@ -313,8 +322,7 @@ async fn a_charge_uses_credit_at_once() {
     let served = guarded().await;
     let operator = Caller::operator(&served);
     let label = operator.trusted_label(&["label"]).await;
-    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
-    operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
+    operator.call::<_, ()>(Method::SetTerms, credit_limit("label", 10 * UNIT)).await.expect("sets");
     let create = |name, budget| label.try_create(CampaignSpec { price_micros: 1, ..bare(name, budget) });
     create("a", 1).await.expect("fits");
     let id = "lost".into();
@@ -337,8 +345,7 @@ async fn a_campaign_with_a_name_in_an_older_form_counts_towards_the_credit_limit
     let old = CampaignSpec { owner: "label ".into(), end_ms: served.node.now_ms() + 60_000, ..priced("a", 4) };
     let old = stored_settings(&old, served.node.now_ms()).expect("is valid");
     served.node.campaigns().create("a", old, deadline).await.expect("creates");
-    let limit = v1::SetCreditLimitRequest { owner: "label".into(), credit_limit_micros: Some(10 * UNIT) };
-    operator.call::<_, ()>(Method::SetCreditLimit, limit).await.expect("sets");
+    operator.call::<_, ()>(Method::SetTerms, credit_limit("label", 10 * UNIT)).await.expect("sets");
     assert!(is_limited(operator.try_create(priced("b", 7)).await));
     let placement = served.place("track-a").await;
     router.report(&streamed(&placement.token), deadline).await;

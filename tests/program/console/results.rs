@@ -33,7 +33,7 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
     node.run("track block fj-3 --reason disputed");
     node.run("owner set-terms fjord --set min-price=0.02");
     let token = until("a placement", || slate::token(&json(&slate::command("fj-2"))));
-    node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {token}"));
+    node.run(&format!("outcome --kind stream --length 187s --last -- {token}"));
     let label = node.log_in(&node.run("access token create label --role campaign --owner fjord"));
 
     // A week may end while the test runs.

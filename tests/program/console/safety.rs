@@ -72,13 +72,13 @@ fn roles_and_owners_limit_every_page() {
     let node = Guarded::start();
     // Only the names of the other label's things contain "hidden". Both campaigns promote the track `shared`.
     for (name, owner) in [("own", "northlight"), ("hidden-ep", "hidden-label")] {
-        let tracks = format!("--track shared,{name}-track --label team={name}-team");
+        let tracks = format!("--track shared,{name}-track --tag team={name}-team");
         node.run(&format!("campaign create {name} --owner {owner} {tracks} {SETTINGS}"));
         let token = until("a placement", || {
             let score = format!("{} --json", slate::command(&format!("{name}-track")));
             slate::token(&serde_json::from_str(&node.run(&score)).expect("JSON"))
         });
-        node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {token}"));
+        node.run(&format!("outcome --kind stream --length 187s --last -- {token}"));
     }
     let visitor = |options: &str| node.log_in(&node.run(&format!("access token create visitor {options}")));
     let reader = visitor("--role reader --all-owners");

@@ -89,12 +89,12 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
     node.run("campaign create paid --owner fjord --track a --budget 500 --price 0.375 --end +2h");
     node.run("campaign create free --owner fjord --track b --goal-plays 5000 --end +2h");
     node.run("campaign create later --owner only-booked --track c --budget 5 --price 1 --start +90d --end +99d");
-    node.run("owner set-credit just-signed 5000.00");
+    node.run("owner set-terms just-signed --set credit-limit=5000.00");
     let mut tokens = Vec::new();
     for track in ["a", "a", "a", "b", "b"] {
         tokens.push(until("a placement", || slate::token(&json(&slate::command_for("l", track)))));
     }
-    node.run(&format!("outcome --kind stream --stream-ms 187000 --last -- {}", tokens.join(" ")));
+    node.run(&format!("outcome --kind stream --length 187s --last -- {}", tokens.join(" ")));
     node.run(&format!("reverse --reason fraud -- {}", tokens[0]));
     node.run("adjust n-1 --owner fjord --charge 2.00 --reason lost");
     node.run("adjust n-2 --owner only-adjusted --credit 0.50 --reason gift");
@@ -115,7 +115,7 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
         (
             "/owners?",
             vec![
-                "just-signed No terms 0 0.00 EUR 0.00 EUR 5,000.00 EUR",
+                "just-signed 0 0.00 EUR 0.00 EUR 5,000.00 EUR",
                 "only-adjusted No terms 0 -0.50 EUR Not final yet -0.50 EUR",
                 "only-booked",
             ],

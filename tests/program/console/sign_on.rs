@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use andante_base::feature::FEATURE_LEVEL;
 use andante_testkit::cluster::{Cluster, Setup, until};
 
 use super::{ANDANTE, http::Visitor};
@@ -14,7 +15,7 @@ const AUTHOR: &str = "user:ann";
 #[test]
 fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
     // The first node holds the level back. The commands use it, because it needs no token.
-    let args_of = vec![vec!["--feature-level".to_owned(), "3".to_owned()]];
+    let args_of = vec![vec!["--feature-level".to_owned(), "8".to_owned()]];
     let mut cluster = Cluster::start(Setup { args_of, ..Setup::new(ANDANTE, 3, 3) });
     cluster.kill(1);
     for (key, file, text) in
@@ -31,22 +32,13 @@ fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
     let label = unproven.with("x-andante-proxy-secret", SECRET).with("origin", &format!("http://{address}"));
     let both = label.with("x-forwarded-groups", "label,auditors");
     let run = |cluster: &Cluster, line: &str| cluster.json(0, &line.split(' ').collect::<Vec<_>>());
-    let raise = |cluster: &mut Cluster, args: &[&str], level: u32| {
-        cluster.kill(0);
-        cluster.members[0].args = args.iter().map(|word| (*word).to_owned()).collect();
-        cluster.restart(0);
-        cluster.until_status("the next level", |status| status.feature_level >= level);
-        cluster.until_balanced();
-    };
     let create = |name: &str, owner: &str, budget: &str, price: &str| {
         let form = format!("name={name}&owner={owner}&track=a&end=%2B3d&budget={budget}&price={price}&step=apply");
         both.post("/campaigns/new", &form)
     };
     assert_eq!(unproven.get("/campaigns?format=json").status, 401);
-    assert_eq!(label.get("/campaigns").status, 501, "a node of level 3 would ignore the owners");
-
-    raise(&mut cluster, &["--feature-level", "4"], 4);
-    until("the person's node to know the level", || (label.get("/campaigns").status == 200).then_some(()));
+    cluster.until_balanced();
+    until("the person's node to answer", || (label.get("/campaigns").status == 200).then_some(()));
     let feed = |cluster: &Cluster, args: &[&str]| {
         let read = until("the feed", || Some(cluster.try_command(0, args)).filter(|read| read.status.success()));
         String::from_utf8(read.stdout).expect("text")
@@ -71,9 +63,13 @@ fn a_person_is_treated_like_a_bound_token_during_and_after_an_upgrade() {
     assert_eq!([&label, &both].map(|person| person.get("/cluster").status), [403, 200]);
     assert!(both.get("/operations").body.contains("none of your groups"));
 
-    raise(&mut cluster, &[], 5);
+    cluster.kill(0);
+    cluster.members[0].args.clear();
+    cluster.restart(0);
+    cluster.until_status("the newest level", |status| status.feature_level == FEATURE_LEVEL);
+    cluster.until_balanced();
     run(&cluster, "owner set-terms northlight --set min-price=0.05");
-    run(&cluster, "owner set-credit northlight 100.00");
+    run(&cluster, "owner set-terms northlight --set credit-limit=100.00");
     until("the terms to arrive", || both.get("/owner/terms?name=northlight").body.contains("100.00").then_some(()));
     let statuses = [("10.00", "0.02"), ("70.00", "0.05"), ("60.00", "0.05")]
         .map(|(budget, price)| create("new", "northlight", budget, price).status == 303);

@@ -29,7 +29,7 @@ fn a_label_chooses_between_two_columns_that_could_hold_its_tracks() {
 fn an_upload_gets_the_only_owner_of_its_token_and_warns_before_it_stops_a_campaign() {
     let node = Guarded::start();
     node.run("campaign create ep --owner north --track t --start=-1h --end +9d --budget 5.00 --price 0.02");
-    node.run("owner set-credit north 10.00");
+    node.run("owner set-terms north --set credit-limit=10.00");
     let dry_run = |owners: &str, name: &str| {
         let label = node.log_in(&node.run(&format!("access token create {name} --role campaign {owners}")));
         let sheet = "Project,ISRC,start,end,budget,price\nep,t,+2d,+9d,5.00,0.02\nnew,t,+2d,+9d,5.00,0.02";
