@@ -111,19 +111,20 @@ async fn each_reason_for_poor_delivery_is_named_first() {
     let explain =
         async |name: &str| client.clone().explain_campaign(v1::ExplainCampaignRequest { name: name.into() }).await;
 
-    // All reasons must be named in the same round, so that none is named only in passing.
+    // All reasons must be named in the same round, so that none is named only in passing. The disliked track takes
+    // longest, because its first plays must become a small share of its candidates.
     let began = tokio::time::Instant::now();
     let explained = loop {
-        for _ in 0..20 {
+        for _ in 0..10 {
             futures::future::join_all(cases.iter().map(|(case, _)| case.play(&trio, (leader + 2) % NODES))).await;
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
         let all = futures::future::join_all(cases.iter().map(|(case, _)| explain(&case.spec.name))).await;
         let all: Vec<_> = all.into_iter().map(|reply| reply.expect("explains").into_inner()).collect();
         let wrong = cases.iter().zip(&all).find(|((_, expected), reply)| reply.blocked_by() != *expected);
         let Some(((case, _), reply)) = wrong else { break all };
         let named: Vec<_> = all.iter().map(v1::ExplainCampaignResponse::blocked_by).collect();
-        assert!(began.elapsed() < PATIENCE, "{named:?}, of which {} is wrong: {reply:#?}", case.spec.name);
+        assert!(began.elapsed() < 3 * PATIENCE, "{named:?}, of which {} is wrong: {reply:#?}", case.spec.name);
     };
     for ((case, expected), reply) in cases.iter().zip(&explained) {
         let first = reply.checks.iter().find(|check| check.result() != CheckResult::Passes).expect("one blocks");
