@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, sync::Arc};
 use crate::{
     book::{
         allowance::{Allowance, TokenState},
-        day::Today,
         heard::groups::Heard,
         history::Tally,
         late::LateReserve,

@@ -23,10 +23,7 @@ pub struct Spec {
     pub owner: ::prost::alloc::string::String,
     /// Labels to filter by; at most 16.
     #[prost(btree_map = "string, string", tag = "3")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub labels: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// Opted-in tracks, at most 500, sorted and unique.
     #[prost(string, repeated, tag = "4")]
     pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -136,10 +133,8 @@ pub struct NextMonth {
     pub author: ::prost::alloc::string::String,
     /// The new tracks that other access tokens chose, with their names. `apply` sets it.
     #[prost(btree_map = "string, string", tag = "5")]
-    pub other_authors: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub other_authors:
+        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
 }
 /// Where an opt-in is promoted. An empty list means all. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -936,10 +931,7 @@ pub struct Settle {
     pub archives: bool,
     /// The names of the outcomes' surfaces, by number. Feature level 4.
     #[prost(btree_map = "uint32, string", tag = "6")]
-    pub surfaces: ::prost::alloc::collections::BTreeMap<
-        u32,
-        ::prost::alloc::string::String,
-    >,
+    pub surfaces: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
     /// Whether a campaign that records a play for its frequency cap keeps its plays in pages from then on. See HeardGroup.
     /// Feature level 5.
     #[prost(bool, tag = "7")]
@@ -2124,10 +2116,7 @@ pub struct FeedRow {
 pub struct Description {
     /// The labels.
     #[prost(btree_map = "string, string", tag = "1")]
-    pub labels: ::prost::alloc::collections::BTreeMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub labels: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// The name for people.
     #[prost(string, tag = "2")]
     pub display_name: ::prost::alloc::string::String,
@@ -2942,7 +2931,7 @@ pub struct SurfaceOutcomes {
     /// The placements from claims.
     #[prost(double, tag = "2")]
     pub claims: f64,
-    /// The placements from slots.
+    /// The placements from slots, which existed before version 0.9.0.
     #[prost(double, tag = "3")]
     pub slots: f64,
     /// The placements that billed as a stream.
@@ -3054,7 +3043,7 @@ pub struct PacingEstimates {
     /// The number of the first bin.
     #[prost(uint32, tag = "23")]
     pub ratio_first: u32,
-    /// The offers that were made, and the placements that requests with slots got (decayed).
+    /// The offers that were made, and the placements of finished slates (decayed).
     #[prost(double, tag = "24")]
     pub offered: f64,
     /// The placements among them (decayed).

@@ -1,4 +1,4 @@
-//! The pacer, step by step. The backtest shows it over real logs.
+//! The pacer, step by step.
 
 use proptest::prelude::*;
 
@@ -40,7 +40,7 @@ fn ratios(opportunities: u64) -> [f32; SAMPLES] {
 
 /// The share of such values that the campaign promotes now.
 fn passing(pacer: &Pacer) -> f64 {
-    let weights = pacer.weights();
+    let weights = Weights { offer_mu: pacer.weights().mu, ..pacer.weights() };
     let promoted =
         (0..1_000).map(|i| 0.5 + f64::from(i) / 1_000.0).filter(|value| *value > weights.value_needed(1_000));
     promoted.count() as f64 / 1_000.0

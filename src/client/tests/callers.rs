@@ -8,7 +8,7 @@ use andante_virtual_time::wait_a_moment;
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::{AMPLE, client, event, offers::candidates, request, scripted::Scripted};
+use crate::{AMPLE, claim, client, event, offers::candidates, request, scripted::Scripted};
 
 async fn build_slate(client: &Client, request: &RankRequest) -> Result<(), CallError> {
     client.build_slate(request, 2, &HoldOut::default()).await.error.map_or(Ok(()), Err)
@@ -67,15 +67,15 @@ async fn a_node_keeps_its_calls_after_it_has_failed_those_with_an_odd_header() {
     let odd = client.with_header("traceparent", "odd").unwrap();
     // The second node is slow once, so the client prefers the first one unless it has ejected that.
     nodes[1].ignore_scores();
-    while nodes[1].seen(|seen| seen.scores) == 0 {
-        let _unanswered = client.score(request()).await;
+    while nodes[1].seen(|seen| seen.claims.len()) == 0 {
+        let _unanswered = client.claim(claim()).await;
     }
     nodes[1].answer_scores();
     for _ in 0..5 {
-        odd.score(request()).await.unwrap_err();
-        client.score(request()).await.unwrap();
+        odd.claim(claim()).await.unwrap_err();
+        client.claim(claim()).await.unwrap();
     }
-    assert_eq!(nodes[1].seen(|seen| seen.scores), 1);
+    assert_eq!(nodes[1].seen(|seen| seen.claims.len()), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -223,10 +223,10 @@ async fn a_node_that_stops_in_order_fails_no_call_and_is_not_held_up() {
 async fn the_deadline_is_sent_and_kept_by_this_side_too() {
     let node = Scripted::start().await;
     node.ignore_scores();
-    let deadlines = Deadlines { score: Duration::from_millis(80), ..Deadlines::default() };
+    let deadlines = Deadlines { claim: Duration::from_millis(80), ..Deadlines::default() };
     let client = Client::connect(caller_env(), ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
     let begun = Instant::now();
-    let error = client.score(request()).await.unwrap_err();
+    let error = client.claim(claim()).await.unwrap_err();
     assert!(begun.elapsed() >= Duration::from_millis(80) && begun.elapsed() < AMPLE);
     assert!(matches!(error, CallError::Unknown { .. }), "{error}");
     assert!(error.to_string().contains("80ms"), "{error}");

@@ -42,7 +42,7 @@ async fn the_slate_is_sent_first_and_complete_among_too_many_and_faulty_candidat
     let sent = node.seen(|seen| seen.slates[0].clone());
     assert_eq!((sent.own_slate, sent.slate_length, sent.track_ids.len()), (true, 4, 500));
     assert_eq!(sent.track_ids[..5], ["seed", "(faulty candidate 1)", "b", "a", "t599"]);
-    assert_eq!(sent.pinned_track_ids, ["(faulty candidate 1)", "seed"]);
+    assert_eq!(sent.pinned_track_ids, ["seed", "(faulty candidate 1)"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::{
-    AMPLE, client, event, refusal,
+    AMPLE, client, event,
     scripted::{Scripted, result, reversal},
 };
 
@@ -60,16 +60,6 @@ async fn a_reversal_is_unavailable_only_if_no_attempt_can_have_been_applied() {
         let reversed = client(&[&node]).reverse(tokens(1), "stream farm").await.unwrap();
         assert_eq!((reversed[0].status, reversed[0].open()), (expected, true));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_without_reversals_is_named_as_too_old() {
-    let node = Scripted::start().await;
-    node.reverse(Err(refusal(Code::Unimplemented, reason::NO_SUCH_METHOD)));
-    let error = client(&[&node]).reverse(tokens(1), "stream farm").await.unwrap_err();
-    let info = error.status().and_then(Status::get_details_error_info).unwrap();
-    assert_eq!(info.reason, reason::UNSUPPORTED);
-    assert!(error.to_string().contains("does not support reversals"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

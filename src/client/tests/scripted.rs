@@ -66,7 +66,7 @@ pub(crate) struct Scripted {
     state: Arc<Mutex<State>>,
     /// While true, no Report is answered.
     held: watch::Sender<bool>,
-    /// While true, no Score and no BuildSlate is answered.
+    /// While true, no Score, Claim or BuildSlate is answered.
     silent: Arc<Mutex<bool>>,
     pub(crate) health: HealthReporter,
     pub(crate) addr: SocketAddr,
@@ -145,7 +145,7 @@ impl Scripted {
         self.state.lock().unwrap().report_screen = Some(Box::new(screen));
     }
 
-    /// Scores and slates are never answered.
+    /// Scores, claims and slates are never answered.
     pub(crate) fn ignore_scores(&self) {
         *self.silent.lock().unwrap() = true;
     }
@@ -195,7 +195,7 @@ impl Handlers {
         count(&mut state.seen);
     }
 
-    /// Applies the screen and the silence to a Score or a BuildSlate.
+    /// Applies the screen and the silence to a Score, a Claim or a BuildSlate.
     async fn admit<T>(&self, call: &Request<T>, request: &v1::ScoreRequest) -> Result<(), Status> {
         let trace_parent = call.metadata().get("traceparent").map(|value| value.to_str().unwrap());
         let code = self.state.lock().unwrap().screen.as_ref().and_then(|screen| screen(trace_parent, request));
@@ -234,6 +234,7 @@ impl score::ScoreService for Handlers {
 
     async fn claim(&self, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
         self.note(&request, |seen| seen.claims.push(request.get_ref().clone()));
+        self.admit(&request, &v1::ScoreRequest::default()).await?;
         let next = self.state.lock().unwrap().claims.pop_front();
         let results = next.unwrap_or_else(|| Ok(vec![v1::ClaimResult::default(); request.get_ref().quotes.len()]))?;
         Ok(Response::new(v1::ClaimResponse { results }))

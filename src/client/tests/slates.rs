@@ -36,8 +36,8 @@ async fn too_many_and_faulty_candidates_are_ranked_and_the_node_gets_a_valid_lis
     assert_eq!(ids(&slate.tracks), ["huge", "", &long, "t599"]);
 
     let sent = node.seen(|seen| seen.slates[0].clone());
-    assert_eq!(sent.track_ids[..4], ["(faulty candidate 0)", "(faulty candidate 1)", "(faulty candidate 2)", "t599"]);
-    assert_eq!(sent.relevances[..4], [1e6, 800.0, 700.0, 599.0]);
+    assert_eq!(sent.track_ids[..4], ["huge", "(faulty candidate 601)", "(faulty candidate 600)", "t599"]);
+    assert_eq!(sent.relevances[..4], [2e6, 800.0, 700.0, 599.0]);
     assert_eq!((sent.track_ids.len(), sent.track_ids[499].as_str()), (500, "t103"));
 }
 

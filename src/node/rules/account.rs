@@ -18,7 +18,7 @@ use andante_machine::mutant;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{credit::Credit as _, level_5::Level5Credit as _, terms};
+use super::{level_5::Level5Credit as _, terms};
 
 /// The key of all entries that close, round or reopen a month.
 pub const MONTHS_KEY: u64 = 1;

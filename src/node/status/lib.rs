@@ -63,7 +63,7 @@ pub type Reports = BTreeMap<NodeId, Result<NodeReport, String>>;
 /// Replicas that answer their leader, but don't get the log entries that they lack.
 pub type Stuck = BTreeSet<(GroupId, NodeId)>;
 
-pub use andante_base::records::CatalogLag;
+pub use andante_base::{feature, records::CatalogLag};
 
 /// What a node knows of its own condition. By default all is well.
 pub type Condition = andante_base::records::ReadConditionResponse;
@@ -333,6 +333,9 @@ fn verdict(
     if !root.probe_error.is_empty() {
         let text = format!("every shard answers, but the directory does not ({})", root.probe_error);
         return (ClusterHealth::Unavailable, text);
+    }
+    if feature::level(seen.directory) < feature::PREVIOUS_RELEASE {
+        return (ClusterHealth::Unavailable, "the cluster serves nothing until its upgrade is finished".into());
     }
     let flaws = flaws(seen, nodes, shards, root);
     if flaws.is_empty() {

@@ -7,14 +7,16 @@ use super::*;
 
 pub(crate) fn directory(nodes: u64) -> Directory {
     let all: Vec<NodeId> = (1..=nodes).collect();
-    let info = |id: &NodeId| (*id, NodeInfo { address: format!("n{id}:1"), feature_level: 1, ..Default::default() });
+    let info = |id: &NodeId| {
+        (*id, NodeInfo { address: format!("n{id}:1"), feature_level: feature::FEATURE_LEVEL, ..Default::default() })
+    };
     let replicas = Replicas { nodes: all.clone(), target: all.clone(), ..Default::default() };
     Directory {
         cluster: Some(Cluster {
             id: [1; 16],
             incarnation: 1,
             shards: 2,
-            feature_level: 1,
+            feature_level: feature::FEATURE_LEVEL,
             last_node_id: nodes,
             placement_generation: 0,
             last_operation_id: 0,

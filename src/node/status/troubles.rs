@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use andante_base::feature::{self, PREVIOUS_RELEASE};
-use andante_base::{blocked, finding::Kind};
+use andante_base::{
+    blocked,
+    feature::{self, PREVIOUS_RELEASE},
+    finding::Kind,
+};
 use andante_cluster::{NodeId, ShardId, host::withheld_level};
 
 use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network, why_unfit};

@@ -6,6 +6,7 @@ const MINUTE_MS: u64 = 60_000;
 
 /// A market of 50 campaigns with these budgets and little traffic.
 fn small_market(plays: [u64; 2], options: Options) -> Report {
+    let options = Options { all_sizes: true, slate_length: 30, ..options };
     let report =
         run(&Options { campaigns: 50, requests: 4_000, plays: Some(plays), optimum_slates: 0, ..options }).unwrap();
     assert_eq!(report.overspend_micros, 0);
@@ -65,6 +66,7 @@ fn small_budgets_are_delivered_on_fifty_nodes_that_seldom_see_them() {
 #[test]
 fn daily_caps_are_kept_and_the_budgets_are_still_delivered() {
     let options = Options { flight_ms: 3 * DAY_MS, daily_cap: Some(1.1), requests: 2_000, ..Options::default() };
+    let options = Options { all_sizes: true, slate_length: 30, ..options };
     let report = run(&Options { campaigns: 20, plays: Some([60, 120]), optimum_slates: 0, ..options }).unwrap();
     // The Tuesday has more than the 37 % of the traffic that its cap allows of the budget.
     assert!(report.daily_cap_used.is_some_and(|used| (0.95..=1.0).contains(&used)), "{:?}", report.daily_cap_used);

@@ -1,4 +1,4 @@
-//! Names the right command for words that a new user is likely to try.
+//! Names the right command for words that a new user is likely to try, or that earlier versions had.
 
 use std::ffi::OsString;
 
@@ -15,8 +15,19 @@ pub(crate) fn instead_of(error: Error, args: &[OsString]) -> Error {
         (ErrorKind::InvalidSubcommand, [word @ ("start" | "run" | "serve"), ..]) => {
             format!("there is no command `{word}`. `andante node` starts a node, and `andante demo --keep` a sandbox")
         }
-        (ErrorKind::UnknownArgument, ["replay", file, ..]) if !file.starts_with('-') => {
-            format!("to replay your ranker's requests, run `andante simulate --replay {file} --report replay.html`")
+        (ErrorKind::InvalidSubcommand, [word @ ("replay" | "backtest"), ..]) => {
+            format!("there is no command `{word}`. `andante simulate --replay FILE` replays your ranker's requests")
+        }
+        (ErrorKind::InvalidSubcommand, ["market", ..]) => "the command `market` is now `andante simulate`".to_owned(),
+        (ErrorKind::InvalidSubcommand, ["cluster", "apply", ..]) => {
+            "the command `cluster apply` is now `andante cluster rebalance`".to_owned()
+        }
+        (ErrorKind::InvalidSubcommand, ["owner", "set-credit", ..]) => {
+            "there is no command `set-credit`. Run `andante owner set-terms OWNER --set credit-limit=AMOUNT`".to_owned()
+        }
+        (ErrorKind::UnknownArgument, _) if words.contains(&"--slots") => {
+            "there is no option `--slots`. Leave it out to get finished slates, whose length is `--slate-length`"
+                .to_owned()
         }
         _ => return error,
     };
@@ -32,7 +43,11 @@ mod tests {
         for (line, expected) in [
             ("andante status", "`andante cluster status`"),
             ("andante start", "`andante node`"),
-            ("andante replay requests.csv", "`andante simulate --replay requests.csv"),
+            ("andante replay requests.csv", "`andante simulate --replay FILE`"),
+            ("andante market", "`andante simulate`"),
+            ("andante cluster apply", "`andante cluster rebalance`"),
+            ("andante owner set-credit north 5.00", "--set credit-limit="),
+            ("andante score --slots 2", "`--slate-length`"),
             ("andante campain", "'campaign'"),
         ] {
             let args = Vec::from_iter(line.split(' ').map(OsString::from));

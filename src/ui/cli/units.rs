@@ -1,11 +1,10 @@
-//! Refuses a length of time without a unit, where the option's name does not give the unit either.
+//! Refuses a length of time without a unit, where a mistake would go unnoticed.
 //!
-//! `--min-stream-ms 30` means 30 milliseconds, but somebody who types `--min-stream 30` probably means seconds. Both
-//! names belong to one option, and clap does not tell the parser of a value which name was typed.
+//! A plain number means milliseconds, but somebody who types `--min-stream 30` probably means seconds.
 
 use std::ffi::OsString;
 
-/// Options that also have a name with `-ms`, and whose range would not catch a number that was meant as seconds.
+/// Options whose range would not catch a number that was meant as seconds.
 const OPTIONS: [&str; 3] = ["--min-stream", "--length", "--timeout"];
 
 /// The message for the first of these options that has a number without a unit.
@@ -24,18 +23,15 @@ mod tests {
     use clap::{Arg, Command};
 
     #[test]
-    fn a_number_without_a_unit_needs_a_name_with_a_unit() {
+    fn a_number_without_a_unit_is_refused() {
         for (line, is_valid) in [
             ("campaign create c --min-stream 30", false),
             ("campaign create c --min-stream=30", false),
             ("campaign create c --min-stream 30s", true),
-            ("campaign create c --min-stream-ms 30", true),
             ("outcome t --kind stream --length 187", false),
             ("outcome t --kind stream --length 187000ms", true),
             ("outcome t --kind skip --length 0", true),
-            ("outcome t --kind stream --stream-ms 187000", true),
             ("cluster status --timeout 5", false),
-            ("cluster status --timeout-ms 5000", true),
             ("bench --timeout 1s", true),
         ] {
             let error = crate::parse(format!("andante {line}").split(' ').map(Into::into)).err();

@@ -235,6 +235,7 @@ mod tests {
             campaign: "c".into(),
             token: vec![1, 2, 3],
             price_micros: 20_000,
+            placement_id: "p1".into(),
             ..Default::default()
         };
         let results = [
@@ -246,6 +247,7 @@ mod tests {
         insta::assert_snapshot!(describe(&input, &results), @"
         placement of a for campaign c at 0.02, billable until 1970-01-01T00:00:00Z
           token AQID
+          id p1
         b: EXPIRED: score again
         quote 3: UNAVAILABLE
         ");

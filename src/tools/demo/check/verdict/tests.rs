@@ -7,12 +7,8 @@ use super::{super::record::NodeWitness, *};
 /// Makes the request with this number, as a ranker with this habit does.
 fn ask(witness: &NodeWitness, habit: &str, number: u8) {
     let listener = if habit == "one listener" { 0 } else { number % 20 };
-    let request = v1::ScoreRequest {
-        listener_id: listener.to_string(),
-        offers: true,
-        slate_length: (habit != "no_slate_length").into(),
-        ..Default::default()
-    };
+    let request =
+        v1::ScoreRequest { listener_id: listener.to_string(), offers: true, slate_length: 1, ..Default::default() };
     let history = match habit {
         "history_never_grows" | "concurrent histories" | "a new history in each run" => Some(0),
         "keeps histories" => Some(usize::from(number / 20)),
@@ -92,7 +88,6 @@ fn each_mistake_gets_its_own_name() {
         "refused_requests",
         "history_never_grows",
         "no_fault_met",
-        "no_slate_length",
         "command_failed",
     ] {
         assert_eq!(kinds(habit), [habit]);

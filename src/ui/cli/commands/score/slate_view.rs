@@ -119,8 +119,13 @@ mod tests {
     #[test]
     fn a_slate_is_shown_with_its_tokens_refusals_and_cost() {
         let track = |id: &str, relevance| SlateTrack { track_id: id.into(), relevance, ..Default::default() };
-        let placement =
-            Placement { track_id: "c".into(), campaign: "ep".into(), token: vec![1, 2, 3], ..Default::default() };
+        let placement = Placement {
+            track_id: "c".into(),
+            campaign: "ep".into(),
+            token: vec![1, 2, 3],
+            placement_id: "p1".into(),
+            ..Default::default()
+        };
         let slate = BuildSlateResponse {
             tracks: vec![track("a", 1.0), SlateTrack { placement: Some(placement), ..track("c", 0.8) }],
             displaced: vec![track("b", 0.9)],
@@ -141,6 +146,7 @@ mod tests {
         └─────────────────────────────────────────┘
         placement of c for campaign ep, billable until 1970-01-01T00:00:00Z
           token AQID
+          id p1
         campaign lp got no token for d: NO_BUDGET
         displaced b, at a listener cost of 5.3 %
         0 of 0 shards answered
