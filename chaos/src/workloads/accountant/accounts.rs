@@ -43,6 +43,8 @@ impl Accountant<'_> {
             };
             self.caller.get(&request).await?;
         }
+        // Without a default limit, a new label would get a limit of its own, and ignore later changes of the default.
+        self.set_default_limit(0).await?;
         let terms = Some(OwnerTerms {
             late_window_ms: Some(LATE_WINDOW_MS),
             allows_goals: Some(true),
@@ -53,7 +55,7 @@ impl Accountant<'_> {
         for owner in OWNERS {
             self.caller.get(&v1::AddOwnerRequest { owner: owner.into(), terms, ..Default::default() }).await?;
         }
-        self.set_default_limit(0).await
+        Ok(())
     }
 
     pub(super) async fn change_account(&mut self, owner: usize) -> Checked {
