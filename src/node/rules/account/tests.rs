@@ -3,6 +3,7 @@ use andante_campaign::day::DAY_MS;
 use proptest::prelude::*;
 
 use super::*;
+use crate::credit::Credit as _;
 
 /// An account as a shard would keep it.
 #[derive(Default)]
