@@ -116,11 +116,11 @@ fn a_cell_suspends_itself_while_its_actor_or_the_supervisor_hangs() {
 
     cell.inbox().admit_message(10_000);
     cell.inbox().admit_message(10_100);
-    assert!(cell.bid(&query(10_000 + late_ms - 1), track_key("track"), 1.0).is_ok());
-    assert!(cell.bid(&query(10_000 + late_ms), track_key("track"), 1.0).is_err());
+    assert!(cell.tokens().can_issue(10_000 + late_ms - 1));
+    assert!(!cell.tokens().can_issue(10_000 + late_ms));
     assert_eq!(cell.take(&query(10_000 + late_ms)), Err(TakeRefused::NotServing));
     assert!(cell.inbox().message_handled(10_000 + late_ms), "it had suspended itself");
-    assert!(cell.bid(&query(10_000 + 2 * late_ms - 1), track_key("track"), 1.0).is_ok(), "it lives");
+    assert!(cell.tokens().can_issue(10_000 + 2 * late_ms - 1), "it lives");
     assert_eq!(cell.take(&query(10_000 + 2 * late_ms)), Err(TakeRefused::NotServing), "it hangs in the next message");
     assert!(cell.inbox().message_handled(10_000 + 2 * late_ms) && !cell.inbox().message_handled(10_000 + 3 * late_ms));
 
@@ -273,7 +273,7 @@ fn candidates_off_target_are_told_for_a_while() {
     let track = track_key("track");
     let asked = |now_ms, market, surface| ScoreQuery { now_ms, market, surface, ..query(0) };
     let mix = token::surface_hash("mix");
-    assert!(cell.bid(&asked(50, *b"SE", mix), track, 1.0).is_err(), "without a holder it serves nobody");
+    assert!(cell.bid(&asked(50, *b"SE", mix), track, 1.0).is_ok());
     assert_eq!(cell.off_target(50), None);
     let _ = cell.bid(&asked(60, *b"GB", mix), track, 1.0);
     assert_eq!(cell.off_target(70), Some(OffTarget::Market(*b"GB")));

@@ -8,7 +8,7 @@ use super::*;
 pub(crate) fn directory(nodes: u64) -> Directory {
     let all: Vec<NodeId> = (1..=nodes).collect();
     let info = |id: &NodeId| {
-        (*id, NodeInfo { address: format!("n{id}:1"), feature_level: feature::FEATURE_LEVEL, ..Default::default() })
+        (*id, NodeInfo { address: format!("n{id}:1"), feature_level: feature::PREVIOUS_RELEASE, ..Default::default() })
     };
     let replicas = Replicas { nodes: all.clone(), target: all.clone(), ..Default::default() };
     Directory {
@@ -16,7 +16,7 @@ pub(crate) fn directory(nodes: u64) -> Directory {
             id: [1; 16],
             incarnation: 1,
             shards: 2,
-            feature_level: feature::FEATURE_LEVEL,
+            feature_level: feature::PREVIOUS_RELEASE,
             last_node_id: nodes,
             placement_generation: 0,
             last_operation_id: 0,

@@ -50,8 +50,8 @@ const MOST_PLAYS: f64 = 2.0 / 3.0;
 /// Most plays of all campaigns together for each request: callers use ten placements, and two of three are billed.
 const ALL_PLAYS: f64 = 5.5;
 
-/// Candidates for each play that a campaign's budget pays for.
-const TRAFFIC: f64 = 12.0;
+/// Candidates for each play that a campaign's budget pays for. The boost cap can move a third of them into a slate of 30.
+const TRAFFIC: f64 = 36.0;
 
 /// Pairs of campaigns that have the same tracks, price and budget.
 const PAIRS: usize = 20;
