@@ -41,7 +41,8 @@ create() {
     quietly campaign create "$1" --track "t-$1,u-$1" --end +365d --budget-micros 9000000000000000 --price-micros 1000 "${@:2}"
 }
 
-score() { andante score --listener anna --surface radio --market DE --candidate "t-$1:1" "${@:2}"; }
+# Asks for a slate that the campaign's track just misses.
+score() { andante score --listener anna --surface radio --market DE --candidate "a:2,b:1.01,t-$1:1" --slate-length 2 "${@:2}"; }
 
 # Repeats a command until it prints something. The first requests only wake a campaign.
 first_of() {
@@ -54,15 +55,11 @@ first_of() {
     echo "no result from: $*" >&2 && return 1
 }
 
-try_slot() { score "$1" --slots 1 | pick '"".join(placement["token"] for placement in it["placements"])'; }
+try_slate() { score "$@" | pick '"".join(track["placement"]["token"] for track in it["tracks"] if track["placement"])'; }
 try_offer() { score "$1" --offers --arm 7 | pick '"".join(offer["quote"] for offer in it["offers"])'; }
-slot() { first_of try_slot "$1"; }
+place() { first_of try_slate "$1"; }
 # A slate for a listener whose history is empty. The book then records no play for the frequency cap.
-try_slate() {
-    echo '{"history": {"campaigns": [], "times_ms": []}}' |
-        andante score --file - --listener anna --market DE --candidate "a:2,b:1.01,t-$1:1" --slate-length 2 --build-slate |
-        pick '"".join(track["placement"]["token"] for track in it["tracks"] if track["placement"])'
-}
+try_with_history() { echo '{"history": {"campaigns": [], "times_ms": []}}' | try_slate "$1" --file -; }
 claim() { andante claim "$(first_of try_offer "$1")" "${@:2}" | pick 'it["results"][0]["placement"]["token"]'; }
 barred_tracks() { andante campaign get "$1" | pick 'it["campaign"].get("barred_tracks", "")'; }
 last_closed_day() { andante owner get "$1" | pick 'it["owner"]["last_closed_day"]'; }
@@ -75,13 +72,15 @@ expect() {
     status=$(andante "${@:2}" | pick '"".join(r["status"] + ("_LATE" if r.get("late") else "") for r in it["results"])')
     [ "$status" = "$1" ] || { echo "$status instead of $1 from: ${*:2}" >&2 && return 1; }
 }
-stream() { expect "$1" outcome "$2" --kind stream --stream-ms 60000 "${@:3}"; }
+stream() { expect "$1" outcome "$2" --kind stream --length 60s "${@:3}"; }
 
 # The first run is 70 days in the past, so that a later one can close its month for the owner `west`. The command
 # `faketime` does not forward signals, so the program loads its library directly.
 clock=("LD_PRELOAD=$(faketime -m now printenv LD_PRELOAD)" FAKETIME=-70d FAKETIME_DONT_FAKE_MONOTONIC=1)
 closed_month=$(env "${clock[@]}" date -u +%Y-%m)
 start
+# The sample has only one listener, so its campaigns get no frequency cap by default.
+quietly cluster settings --set frequency_cap=0
 # The cluster keeps the feed's rows only for readers that exist.
 quietly feed read invoices
 printf 'track_id,title,artist,owner\nt-past,First Title,Cy Holm,west\nw-1,Dune,Cy Holm,west\nw-2,Reef,Cy Holm,west\n' >west.csv
@@ -97,7 +96,7 @@ clock=()
 start --set settings.allowance_life_max_ms=10000
 quietly server confirm-clock
 quietly cluster settings --set currency=EUR --set promoted_share=0.75 --set close_grace_ms=1000 --set retry_window_ms=1000
-create late --owner indie --hold-ms 10000 --late-window 35d
+create late --owner indie --hold 10s --late-window 35d
 punctual=$(claim late)
 stream BILLED "$punctual"
 late=$(claim late)
@@ -118,14 +117,14 @@ stop TERM
 
 start
 for name in running paused ended; do
-    create $name --owner label --label team=a --hold-ms 3600000 --frequency-cap 200
+    create $name --owner label --tag team=a --hold 1h --frequency-cap 200
 done
 for _ in $(seq 30); do
-    stream BILLED "$(slot running)"
-    stream BILLED "$(slot paused)"
+    stream BILLED "$(place running)"
+    stream BILLED "$(place paused)"
 done
-open=$(slot running)
-settled=$(slot running)
+open=$(place running)
+settled=$(place running)
 stream BILLED "$settled"
 quietly campaign pause paused
 quietly campaign end ended
@@ -133,11 +132,11 @@ quietly campaign end ended
 create gone --owner label
 quietly campaign delete gone --request-id gone
 
-create capped --owner label --display-name "Spring Single" --daily-cap 1000000.00 --time-zone Europe/Stockholm --hold-ms 3600000
+create capped --owner label --display-name "Spring Single" --daily-cap 1000000.00 --time-zone Europe/Stockholm --hold 1h
 for _ in 1 2 3; do stream BILLED "$(claim capped --hold-out-share 0.25)" --new-listener; done
 held_out=$(claim capped --hold-out --hold-out-share 0.25)
 stream RECORDED "$held_out"
-expect RECORDED outcome "$(claim capped --hold-out --hold-out-share 0.25)" --kind skip --stream-ms 1000 --last
+expect RECORDED outcome "$(claim capped --hold-out --hold-out-share 0.25)" --kind skip --length 1s --last
 quietly campaign update capped --daily-cap 2000000.00
 quietly campaign pause capped
 quietly track block u-running --reason "rights dispute"
@@ -155,7 +154,7 @@ quietly track import tracks.csv
 quietly cluster settings --set listener_cap=300 --set listener_cost_limit=0.5 --set balance_after_ms=1h
 quietly owner set-terms --default --set min-price=0.005
 quietly owner set-terms north --set own-tracks-only=true --set max-opt-in-tracks=10
-quietly owner set-credit north 100.00
+quietly owner set-terms north --set credit-limit=100.00
 quietly owner pay north 20.00 --reference invoice-1
 quietly campaign create barred --owner north --track n-1,n-2 --end +365d --budget 50.00 --price 0.02
 quietly campaign pause barred
@@ -190,17 +189,17 @@ sleep 3
 quietly campaign pause "$carrier"
 quietly opt-in withdraw --track w-2 --owner west --yes
 quietly access token create sales --role seller
-quietly cluster settings --set displaced_share_limit=0.4 --set declined_setup=zones
+quietly cluster settings --set displaced_share_limit=0.4
 # Two tokens of a capped campaign come from requests with a history. One of them stays open.
-create returning --owner label --frequency-cap 1 --hold-ms 3600000
-stream BILLED "$(first_of try_slate returning)"
-with_history=$(first_of try_slate returning)
+create returning --owner label --frequency-cap 1 --hold 1h
+stream BILLED "$(first_of try_with_history returning)"
+with_history=$(first_of try_with_history returning)
 quietly campaign pause returning
 stop TERM
 
 # The last run ends with a crash, so its commands may be only in the log.
 start
-stream BILLED "$(slot running)"
+stream BILLED "$(place running)"
 stream BILLED_LATE "$late"
 expect REVERSED reverse "$reversed" --reason fraud
 quietly adjust note-1 --owner north --charge 7.00 --reason "lost plays"
