@@ -23,7 +23,10 @@ pub struct Spec {
     pub owner: ::prost::alloc::string::String,
     /// Labels to filter by; at most 16.
     #[prost(btree_map = "string, string", tag = "3")]
-    pub labels: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// Opted-in tracks, at most 500, sorted and unique.
     #[prost(string, repeated, tag = "4")]
     pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -133,8 +136,10 @@ pub struct NextMonth {
     pub author: ::prost::alloc::string::String,
     /// The new tracks that other access tokens chose, with their names. `apply` sets it.
     #[prost(btree_map = "string, string", tag = "5")]
-    pub other_authors:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub other_authors: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// Where an opt-in is promoted. An empty list means all. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -931,7 +936,10 @@ pub struct Settle {
     pub archives: bool,
     /// The names of the outcomes' surfaces, by number. Feature level 4.
     #[prost(btree_map = "uint32, string", tag = "6")]
-    pub surfaces: ::prost::alloc::collections::BTreeMap<u32, ::prost::alloc::string::String>,
+    pub surfaces: ::prost::alloc::collections::BTreeMap<
+        u32,
+        ::prost::alloc::string::String,
+    >,
     /// Whether a campaign that records a play for its frequency cap keeps its plays in pages from then on. See HeardGroup.
     /// Feature level 5.
     #[prost(bool, tag = "7")]
@@ -2116,7 +2124,10 @@ pub struct FeedRow {
 pub struct Description {
     /// The labels.
     #[prost(btree_map = "string, string", tag = "1")]
-    pub labels: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub labels: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// The name for people.
     #[prost(string, tag = "2")]
     pub display_name: ::prost::alloc::string::String,

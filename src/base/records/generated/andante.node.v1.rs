@@ -92,8 +92,10 @@ pub struct ReadDiagnosticsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadDiagnosticsResponse {
     #[prost(btree_map = "string, string", tag = "1")]
-    pub configuration:
-        ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub configuration: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(string, repeated, tag = "2")]
     pub log: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
@@ -107,10 +109,10 @@ pub mod activity_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Served to the other nodes of the cluster, from level 5 on.
     #[derive(Debug, Clone)]
     pub struct ActivityServiceClient<T> {
@@ -131,16 +133,22 @@ pub mod activity_service_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ActivityServiceClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ActivityServiceClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ActivityServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -179,30 +187,54 @@ pub mod activity_service_client {
         pub async fn read_activity(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadActivityRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadActivityResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ReadActivityResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.node.v1.ActivityService/ReadActivity");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.node.v1.ActivityService/ReadActivity",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.node.v1.ActivityService", "ReadActivity"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.node.v1.ActivityService", "ReadActivity"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// The configuration, log and metrics of the called node.
         pub async fn read_diagnostics(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadDiagnosticsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadDiagnosticsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ReadDiagnosticsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.node.v1.ActivityService/ReadDiagnostics");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.node.v1.ActivityService/ReadDiagnostics",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.node.v1.ActivityService", "ReadDiagnostics"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.node.v1.ActivityService", "ReadDiagnostics"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -215,7 +247,7 @@ pub mod activity_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ActivityServiceServer.
@@ -225,12 +257,18 @@ pub mod activity_service_server {
         async fn read_activity(
             &self,
             request: tonic::Request<super::ReadActivityRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadActivityResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadActivityResponse>,
+            tonic::Status,
+        >;
         /// The configuration, log and metrics of the called node.
         async fn read_diagnostics(
             &self,
             request: tonic::Request<super::ReadDiagnosticsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadDiagnosticsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadDiagnosticsResponse>,
+            tonic::Status,
+        >;
     }
     /// Served to the other nodes of the cluster, from level 5 on.
     #[derive(Debug)]
@@ -254,7 +292,10 @@ pub mod activity_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -298,7 +339,10 @@ pub mod activity_service_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -306,12 +350,23 @@ pub mod activity_service_server {
                 "/andante.node.v1.ActivityService/ReadActivity" => {
                     #[allow(non_camel_case_types)]
                     struct ReadActivitySvc<T: ActivityService>(pub Arc<T>);
-                    impl<T: ActivityService> tonic::server::UnaryService<super::ReadActivityRequest> for ReadActivitySvc<T> {
+                    impl<
+                        T: ActivityService,
+                    > tonic::server::UnaryService<super::ReadActivityRequest>
+                    for ReadActivitySvc<T> {
                         type Response = super::ReadActivityResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadActivityRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadActivityRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as ActivityService>::read_activity(&inner, request).await };
+                            let fut = async move {
+                                <T as ActivityService>::read_activity(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -324,8 +379,14 @@ pub mod activity_service_server {
                         let method = ReadActivitySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -334,12 +395,24 @@ pub mod activity_service_server {
                 "/andante.node.v1.ActivityService/ReadDiagnostics" => {
                     #[allow(non_camel_case_types)]
                     struct ReadDiagnosticsSvc<T: ActivityService>(pub Arc<T>);
-                    impl<T: ActivityService> tonic::server::UnaryService<super::ReadDiagnosticsRequest> for ReadDiagnosticsSvc<T> {
+                    impl<
+                        T: ActivityService,
+                    > tonic::server::UnaryService<super::ReadDiagnosticsRequest>
+                    for ReadDiagnosticsSvc<T> {
                         type Response = super::ReadDiagnosticsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadDiagnosticsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadDiagnosticsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as ActivityService>::read_diagnostics(&inner, request).await };
+                            let fut = async move {
+                                <T as ActivityService>::read_diagnostics(&inner, request)
+                                    .await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -352,20 +425,38 @@ pub mod activity_service_server {
                         let method = ReadDiagnosticsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -720,10 +811,10 @@ pub mod condition_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Served to the other nodes of the cluster.
     #[derive(Debug, Clone)]
     pub struct ConditionServiceClient<T> {
@@ -744,16 +835,22 @@ pub mod condition_service_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> ConditionServiceClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ConditionServiceClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ConditionServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -792,15 +889,27 @@ pub mod condition_service_client {
         pub async fn read_condition(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadConditionRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadConditionResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ReadConditionResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.node.v1.ConditionService/ReadCondition");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.node.v1.ConditionService/ReadCondition",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.node.v1.ConditionService", "ReadCondition"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.node.v1.ConditionService", "ReadCondition"),
+                );
             self.inner.unary(req, path, codec).await
         }
     }
@@ -813,7 +922,7 @@ pub mod condition_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ConditionServiceServer.
@@ -823,7 +932,10 @@ pub mod condition_service_server {
         async fn read_condition(
             &self,
             request: tonic::Request<super::ReadConditionRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadConditionResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadConditionResponse>,
+            tonic::Status,
+        >;
     }
     /// Served to the other nodes of the cluster.
     #[derive(Debug)]
@@ -847,7 +959,10 @@ pub mod condition_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -891,7 +1006,10 @@ pub mod condition_service_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -899,12 +1017,24 @@ pub mod condition_service_server {
                 "/andante.node.v1.ConditionService/ReadCondition" => {
                     #[allow(non_camel_case_types)]
                     struct ReadConditionSvc<T: ConditionService>(pub Arc<T>);
-                    impl<T: ConditionService> tonic::server::UnaryService<super::ReadConditionRequest> for ReadConditionSvc<T> {
+                    impl<
+                        T: ConditionService,
+                    > tonic::server::UnaryService<super::ReadConditionRequest>
+                    for ReadConditionSvc<T> {
                         type Response = super::ReadConditionResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadConditionRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadConditionRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as ConditionService>::read_condition(&inner, request).await };
+                            let fut = async move {
+                                <T as ConditionService>::read_condition(&inner, request)
+                                    .await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -917,20 +1047,38 @@ pub mod condition_service_server {
                         let method = ReadConditionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -960,7 +1108,10 @@ pub struct FunnelHistory {
     pub service: ::core::option::Option<SurfaceHistory>,
     /// The busiest surfaces that have had placements, by name.
     #[prost(btree_map = "string, message", tag = "2")]
-    pub surfaces: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, SurfaceHistory>,
+    pub surfaces: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        SurfaceHistory,
+    >,
 }
 /// The past of one funnel.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1254,7 +1405,10 @@ pub struct ClusterSettings {
     #[prost(double, tag = "9")]
     pub listener_cost_limit: f64,
     #[prost(btree_map = "string, double", tag = "10")]
-    pub surface_cost_limits: ::prost::alloc::collections::BTreeMap<::prost::alloc::string::String, f64>,
+    pub surface_cost_limits: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        f64,
+    >,
     /// The most recent promotions of one listener, or 0. Feature level 5.
     #[prost(uint64, tag = "11")]
     pub listener_cap: u64,

@@ -177,7 +177,10 @@ pub struct Taken {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadCampaignsRequest {
     /// Exactly one.
-    #[prost(oneof = "read_campaigns_request::Read", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15, 40, 41")]
+    #[prost(
+        oneof = "read_campaigns_request::Read",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15, 40, 41"
+    )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
 /// Nested message and enum types in `ReadCampaignsRequest`.
@@ -466,7 +469,10 @@ pub struct ReportPart {
     pub former_open_micros: u64,
     /// The exposure of each present campaign of the requested owners, by its name. An exposure of 0 is left out.
     #[prost(map = "string, message", tag = "8")]
-    pub exposures: ::std::collections::HashMap<::prost::alloc::string::String, ::andante_campaign::proto::Exposure>,
+    pub exposures: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::andante_campaign::proto::Exposure,
+    >,
 }
 /// The listeners of one row of a report.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1387,7 +1393,10 @@ pub struct SettleRequest {
     pub timeout_micros: u64,
     /// The caller's trace, if it is sampled: `traceparent` and `tracestate` (W3C Trace Context).
     #[prost(map = "string, string", tag = "4")]
-    pub trace: ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub trace: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// True if the outcomes may wait for the leader's next entry of patient reports. An older leader ignores it.
     #[prost(bool, tag = "5")]
     pub patient: bool,
@@ -1417,7 +1426,11 @@ pub mod settle_response {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Settled {
     /// One per outcome, in order.
-    #[prost(enumeration = "::andante_campaign::proto::OutcomeStatus", repeated, tag = "1")]
+    #[prost(
+        enumeration = "::andante_campaign::proto::OutcomeStatus",
+        repeated,
+        tag = "1"
+    )]
     pub statuses: ::prost::alloc::vec::Vec<i32>,
     /// True if the result of an earlier attempt is unknown. A DUPLICATE may then stem from that attempt.
     #[prost(bool, tag = "2")]
@@ -1574,10 +1587,10 @@ pub mod router_service_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     /// Answers the calls of other nodes about scores and campaigns.
     #[derive(Debug, Clone)]
     pub struct RouterServiceClient<T> {
@@ -1598,16 +1611,22 @@ pub mod router_service_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> RouterServiceClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> RouterServiceClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<<T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody>,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             RouterServiceClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1650,11 +1669,18 @@ pub mod router_service_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.peer.v1.RouterService/Score");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/Score",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.peer.v1.RouterService", "Score"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.peer.v1.RouterService", "Score"));
             self.inner.unary(req, path, codec).await
         }
         /// Takes one token from each of some campaigns, or for each of some quotes.
@@ -1665,88 +1691,147 @@ pub mod router_service_client {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.peer.v1.RouterService/Take");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/Take",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.peer.v1.RouterService", "Take"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.peer.v1.RouterService", "Take"));
             self.inner.unary(req, path, codec).await
         }
         /// Reads campaigns of the shards that the called node leads. The read is linearizable.
         pub async fn read_campaigns(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadCampaignsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadCampaignsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ReadCampaignsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.peer.v1.RouterService/ReadCampaigns");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/ReadCampaigns",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.peer.v1.RouterService", "ReadCampaigns"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.peer.v1.RouterService", "ReadCampaigns"),
+                );
             self.inner.unary(req, path, codec).await
         }
         /// Streams a shard's campaigns and their tracks from any replica. A snapshot comes first, and changes follow.
         pub async fn watch_catalog(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchCatalogRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::WatchCatalogResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::WatchCatalogResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.peer.v1.RouterService/WatchCatalog");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/WatchCatalog",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.peer.v1.RouterService", "WatchCatalog"));
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.peer.v1.RouterService", "WatchCatalog"),
+                );
             self.inner.server_streaming(req, path, codec).await
         }
         /// Streams all campaigns of a shard from the called node's replica, as they were at one moment after the call began.
         pub async fn back_up_shard(
             &mut self,
             request: impl tonic::IntoRequest<super::BackUpShardRequest>,
-        ) -> std::result::Result<tonic::Response<tonic::codec::Streaming<super::BackUpShardResponse>>, tonic::Status>
-        {
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::BackUpShardResponse>>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.peer.v1.RouterService/BackUpShard");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/BackUpShard",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.peer.v1.RouterService", "BackUpShard"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.peer.v1.RouterService", "BackUpShard"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Sends the reports of the calling node's cells to the leader of their shards, and returns weights and allowances.
         pub async fn exchange(
             &mut self,
             request: impl tonic::IntoRequest<super::ExchangeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExchangeResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.peer.v1.RouterService/Exchange");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/Exchange",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.peer.v1.RouterService", "Exchange"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.peer.v1.RouterService", "Exchange"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the called node's clock, catalog lag and cluster incarnation, so that the caller can compare them with its own.
         pub async fn read_vitals(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadVitalsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadVitalsResponse>, tonic::Status> {
+        ) -> std::result::Result<
+            tonic::Response<super::ReadVitalsResponse>,
+            tonic::Status,
+        > {
             self.inner
                 .ready()
                 .await
-                .map_err(|e| tonic::Status::unknown(format!("Service was not ready: {}", e.into())))?;
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/andante.peer.v1.RouterService/ReadVitals");
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/ReadVitals",
+            );
             let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("andante.peer.v1.RouterService", "ReadVitals"));
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.peer.v1.RouterService", "ReadVitals"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -1759,7 +1844,7 @@ pub mod router_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RouterServiceServer.
@@ -1779,35 +1864,54 @@ pub mod router_service_server {
         async fn read_campaigns(
             &self,
             request: tonic::Request<super::ReadCampaignsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadCampaignsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadCampaignsResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the WatchCatalog method.
-        type WatchCatalogStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::WatchCatalogResponse, tonic::Status>>
+        type WatchCatalogStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::WatchCatalogResponse, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Streams a shard's campaigns and their tracks from any replica. A snapshot comes first, and changes follow.
         async fn watch_catalog(
             &self,
             request: tonic::Request<super::WatchCatalogRequest>,
-        ) -> std::result::Result<tonic::Response<Self::WatchCatalogStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::WatchCatalogStream>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the BackUpShard method.
-        type BackUpShardStream: tonic::codegen::tokio_stream::Stream<Item = std::result::Result<super::BackUpShardResponse, tonic::Status>>
+        type BackUpShardStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::BackUpShardResponse, tonic::Status>,
+            >
             + std::marker::Send
             + 'static;
         /// Streams all campaigns of a shard from the called node's replica, as they were at one moment after the call began.
         async fn back_up_shard(
             &self,
             request: tonic::Request<super::BackUpShardRequest>,
-        ) -> std::result::Result<tonic::Response<Self::BackUpShardStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::BackUpShardStream>,
+            tonic::Status,
+        >;
         /// Sends the reports of the calling node's cells to the leader of their shards, and returns weights and allowances.
         async fn exchange(
             &self,
             request: tonic::Request<super::ExchangeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExchangeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeResponse>,
+            tonic::Status,
+        >;
         /// Returns the called node's clock, catalog lag and cluster incarnation, so that the caller can compare them with its own.
         async fn read_vitals(
             &self,
             request: tonic::Request<super::ReadVitalsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadVitalsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ReadVitalsResponse>,
+            tonic::Status,
+        >;
     }
     /// Answers the calls of other nodes about scores and campaigns.
     #[derive(Debug)]
@@ -1831,7 +1935,10 @@ pub mod router_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1875,7 +1982,10 @@ pub mod router_service_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -1883,12 +1993,22 @@ pub mod router_service_server {
                 "/andante.peer.v1.RouterService/Score" => {
                     #[allow(non_camel_case_types)]
                     struct ScoreSvc<T: RouterService>(pub Arc<T>);
-                    impl<T: RouterService> tonic::server::UnaryService<super::ScoreRequest> for ScoreSvc<T> {
+                    impl<
+                        T: RouterService,
+                    > tonic::server::UnaryService<super::ScoreRequest> for ScoreSvc<T> {
                         type Response = super::ScoreResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ScoreRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ScoreRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as RouterService>::score(&inner, request).await };
+                            let fut = async move {
+                                <T as RouterService>::score(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1901,8 +2021,14 @@ pub mod router_service_server {
                         let method = ScoreSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1911,12 +2037,22 @@ pub mod router_service_server {
                 "/andante.peer.v1.RouterService/Take" => {
                     #[allow(non_camel_case_types)]
                     struct TakeSvc<T: RouterService>(pub Arc<T>);
-                    impl<T: RouterService> tonic::server::UnaryService<super::TakeRequest> for TakeSvc<T> {
+                    impl<
+                        T: RouterService,
+                    > tonic::server::UnaryService<super::TakeRequest> for TakeSvc<T> {
                         type Response = super::TakeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::TakeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TakeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as RouterService>::take(&inner, request).await };
+                            let fut = async move {
+                                <T as RouterService>::take(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1929,8 +2065,14 @@ pub mod router_service_server {
                         let method = TakeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1939,12 +2081,23 @@ pub mod router_service_server {
                 "/andante.peer.v1.RouterService/ReadCampaigns" => {
                     #[allow(non_camel_case_types)]
                     struct ReadCampaignsSvc<T: RouterService>(pub Arc<T>);
-                    impl<T: RouterService> tonic::server::UnaryService<super::ReadCampaignsRequest> for ReadCampaignsSvc<T> {
+                    impl<
+                        T: RouterService,
+                    > tonic::server::UnaryService<super::ReadCampaignsRequest>
+                    for ReadCampaignsSvc<T> {
                         type Response = super::ReadCampaignsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadCampaignsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadCampaignsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as RouterService>::read_campaigns(&inner, request).await };
+                            let fut = async move {
+                                <T as RouterService>::read_campaigns(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1957,8 +2110,14 @@ pub mod router_service_server {
                         let method = ReadCampaignsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -1967,13 +2126,24 @@ pub mod router_service_server {
                 "/andante.peer.v1.RouterService/WatchCatalog" => {
                     #[allow(non_camel_case_types)]
                     struct WatchCatalogSvc<T: RouterService>(pub Arc<T>);
-                    impl<T: RouterService> tonic::server::ServerStreamingService<super::WatchCatalogRequest> for WatchCatalogSvc<T> {
+                    impl<
+                        T: RouterService,
+                    > tonic::server::ServerStreamingService<super::WatchCatalogRequest>
+                    for WatchCatalogSvc<T> {
                         type Response = super::WatchCatalogResponse;
                         type ResponseStream = T::WatchCatalogStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::WatchCatalogRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchCatalogRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as RouterService>::watch_catalog(&inner, request).await };
+                            let fut = async move {
+                                <T as RouterService>::watch_catalog(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1986,8 +2156,14 @@ pub mod router_service_server {
                         let method = WatchCatalogSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
@@ -1996,13 +2172,24 @@ pub mod router_service_server {
                 "/andante.peer.v1.RouterService/BackUpShard" => {
                     #[allow(non_camel_case_types)]
                     struct BackUpShardSvc<T: RouterService>(pub Arc<T>);
-                    impl<T: RouterService> tonic::server::ServerStreamingService<super::BackUpShardRequest> for BackUpShardSvc<T> {
+                    impl<
+                        T: RouterService,
+                    > tonic::server::ServerStreamingService<super::BackUpShardRequest>
+                    for BackUpShardSvc<T> {
                         type Response = super::BackUpShardResponse;
                         type ResponseStream = T::BackUpShardStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::BackUpShardRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::BackUpShardRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as RouterService>::back_up_shard(&inner, request).await };
+                            let fut = async move {
+                                <T as RouterService>::back_up_shard(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2015,8 +2202,14 @@ pub mod router_service_server {
                         let method = BackUpShardSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.server_streaming(method, req).await;
                         Ok(res)
                     };
@@ -2025,12 +2218,23 @@ pub mod router_service_server {
                 "/andante.peer.v1.RouterService/Exchange" => {
                     #[allow(non_camel_case_types)]
                     struct ExchangeSvc<T: RouterService>(pub Arc<T>);
-                    impl<T: RouterService> tonic::server::UnaryService<super::ExchangeRequest> for ExchangeSvc<T> {
+                    impl<
+                        T: RouterService,
+                    > tonic::server::UnaryService<super::ExchangeRequest>
+                    for ExchangeSvc<T> {
                         type Response = super::ExchangeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ExchangeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExchangeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as RouterService>::exchange(&inner, request).await };
+                            let fut = async move {
+                                <T as RouterService>::exchange(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2043,8 +2247,14 @@ pub mod router_service_server {
                         let method = ExchangeSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
@@ -2053,12 +2263,23 @@ pub mod router_service_server {
                 "/andante.peer.v1.RouterService/ReadVitals" => {
                     #[allow(non_camel_case_types)]
                     struct ReadVitalsSvc<T: RouterService>(pub Arc<T>);
-                    impl<T: RouterService> tonic::server::UnaryService<super::ReadVitalsRequest> for ReadVitalsSvc<T> {
+                    impl<
+                        T: RouterService,
+                    > tonic::server::UnaryService<super::ReadVitalsRequest>
+                    for ReadVitalsSvc<T> {
                         type Response = super::ReadVitalsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ReadVitalsRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadVitalsRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as RouterService>::read_vitals(&inner, request).await };
+                            let fut = async move {
+                                <T as RouterService>::read_vitals(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2071,20 +2292,38 @@ pub mod router_service_server {
                         let method = ReadVitalsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(accept_compression_encodings, send_compression_encodings)
-                            .apply_max_message_size_config(max_decoding_message_size, max_encoding_message_size);
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
                         let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
