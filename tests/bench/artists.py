@@ -1,7 +1,8 @@
 """Compares two ways to play one track for each artist, on three live nodes under a limit of 1 %.
 
-One ranker gives `promote` its rule. The other sends `build_slate` only the best candidate of each artist. Oversized
-campaigns promote every fifth artist, either with all five tracks or with one. Each case has a surface of its own.
+Both rankers use only the best candidate of each artist. One gives `build_scored_slate` its rule, and the other sends
+`build_slate` just these candidates. Oversized campaigns promote every fifth artist, either with all five tracks or with
+one. Each case has a surface of its own.
 
 Install `./src/client/python`, numpy and scipy with pip, then run
 `python tests/bench/artists.py PROGRAM --listens user_artists.dat`.
@@ -12,13 +13,14 @@ from __future__ import annotations
 import argparse
 import sys
 from datetime import timedelta
+from functools import partial
 
 import numpy as np
 from allocation import LIMIT, PRICE, TRACKS_PER_ARTIST, each, flight_parser, run_measurement, set_limit, show
 from nodes import BATCHES, cluster
 from recommender import SLATE_LENGTH, Recommender, Requests
 
-from andante import AsyncClient, AsyncOutcomeBatcher, Slate, last_report
+from andante import AsyncClient, AsyncOutcomeBatcher, Scores, Slate, last_report
 
 ARTISTS = range(0, 300, 5)
 WARM_UP, REQUESTS, PER_S = 1_000, 3_000, 150
@@ -35,6 +37,12 @@ def best_of_each(ranked: dict[str, float]) -> list[str]:
     return list(best.values())
 
 
+def rule(ranked: dict[str, float], scores: Scores) -> list[str]:
+    """Chooses each artist's track without the scores, so that no promoted track displaces its own artist."""
+    boosted = {track: ranked[track] * (1 + scores.of(track)) for track in best_of_each(ranked)}
+    return sorted(boosted, key=lambda track: (scores.protects(track), boosted[track]), reverse=True)[:SLATE_LENGTH]
+
+
 async def fly(client: AsyncClient, requests: Requests, booked: int, has_rule: bool) -> None:
     surface = f"{'rule' if has_rule else 'best'}-with-{booked}-booked"
     common = {"owner": "label", "price": PRICE, "budget": 10**6, "end": timedelta(hours=1), "surfaces": [surface]}
@@ -48,7 +56,7 @@ async def fly(client: AsyncClient, requests: Requests, booked: int, has_rule: bo
         ranked = dict(zip(ids, requests.relevances[row].tolist(), strict=True))
         who = {"listener_id": f"u{requests.listeners[row]}", "surface": surface, "market": "SE"}
         if has_rule:
-            slate = await client.promote(ranked, lambda r: best_of_each(r)[:SLATE_LENGTH], score_deadline_s=5, **who)
+            slate = await client.build_scored_slate(ranked, partial(rule, ranked), deadline_s=5, **who)
         else:
             best = {track: ranked[track] for track in best_of_each(ranked)}
             slate = await client.build_slate(best, SLATE_LENGTH, deadline_s=5, **who)

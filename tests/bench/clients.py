@@ -27,11 +27,12 @@ from soak import node
 from andante import Client
 
 ROOT = Path(__file__).resolve().parents[2]
-RELEASED = "d5e4b9a"
+RELEASED = "5432b03"
 TRACKS = [f"track-{number:016}" for number in range(500)]
 SLATE_LENGTH = 10
 DEADLINE_S = 30
-TARGETS = {"python": 0.5, "java": 0.5}
+# The released clients make the same call, so the ratio may exceed 1 only by the noise of the measurement.
+TARGETS = {"python": 1.1, "java": 1.1}
 # Java needs about 25,000 calls until its compiler is done, and it counts CPU time in steps of 10 ms.
 WARM_UP_SLATES = {"python": 200, "java": 30_000}
 ROUND_SLATES = {"python": 200, "java": 1_000}
@@ -52,10 +53,7 @@ def rank(address: str) -> None:
     """Runs the Python ranker. Its input and output are those of `tests/java/SlateCost.java`."""
     chance = random.Random(1)
     with Client([address]) as client:
-        if hasattr(client, "build_slate"):
-            build = partial(client.build_slate, deadline_s=DEADLINE_S)
-        else:
-            build = partial(client.promote, score_deadline_s=DEADLINE_S, claim_deadline_s=DEADLINE_S)
+        build = partial(client.build_slate, deadline_s=DEADLINE_S)
         for line in sys.stdin:
             requests = [{track: 0.5 + chance.random() for track in TRACKS} for _ in range(int(line))]
             placements = 0

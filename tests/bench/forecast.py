@@ -53,7 +53,7 @@ EARLIER, HALF, POPULAR_TRACKS = 10, 20, 600
 TRACK_COUNTS, BOOST_CAPS = (2, 4, 8, 12), (1.0, 1.0, 0.5, 0.25)
 # The sheet is forecast and booked this long before its flight.
 LEAD_S = 8
-# Claims that wait for an allowance must not hold up the traffic.
+# Slates that wait for an allowance must not hold up the traffic.
 IN_FLIGHT = 64
 CPU_CANDIDATES, CPU_PROMOTED, CPU_CATALOGUE = 500, 20, 1_000_000
 

@@ -3,13 +3,12 @@ import andante.client.Client;
 import andante.client.Events;
 import andante.client.Outages;
 import andante.client.OutcomeBatcher;
+import andante.v1.BuildSlateResponse;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeStatus;
 import andante.v1.ReportRequest;
 import andante.v1.ReportResponse;
-import andante.v1.ScoreRequest;
-import andante.v1.ScoreResponse;
 import com.google.protobuf.ByteString;
 import io.grpc.Status;
 import java.time.Duration;
@@ -61,10 +60,10 @@ final class Batches {
     }
 
     private static void onlyTheFirstReplyWithInvalidCandidatesIsLogged() throws Exception {
-        ScoreResponse reply = ScoreResponse.newBuilder().setInvalidCandidates(2).build();
+        BuildSlateResponse reply = BuildSlateResponse.newBuilder().setInvalidCandidates(2).build();
         try (Prepared node = new Prepared(reply, reply)) {
-            node.client.score(ScoreRequest.getDefaultInstance(), Duration.ofSeconds(30));
-            node.client.score(ScoreRequest.getDefaultInstance(), Duration.ofSeconds(30));
+            Retries.slate(node.client, "anna", Retries.DEADLINE);
+            Retries.slate(node.client, "anna", Retries.DEADLINE);
             Retries.check(LOGGED.stream().filter(line -> line.startsWith("2 candidates")).count(), 1L);
         }
     }

@@ -1,4 +1,3 @@
-import andante.client.Client;
 import andante.client.HoldOut;
 import andante.client.RankRequest;
 import andante.client.Ranking;
@@ -18,7 +17,7 @@ final class BuiltSlates {
     private static final Placement PLACEMENT = Placement.newBuilder().setTrackId("c").setScore(0.5).build();
     private static final BuildSlateResponse BUILT = BuildSlateResponse.newBuilder()
         .addTracks(SlateTrack.newBuilder().setTrackId("a"))
-        .addTracks(SlateTrack.newBuilder().setTrackId("c").setRelevance(0.5).setPlacement(PLACEMENT))
+        .addTracks(SlateTrack.newBuilder().setTrackId("c").setRelevance(0.5).setPlacement(PLACEMENT).setOwner("north"))
         .build();
 
     private interface Call {
@@ -31,6 +30,8 @@ final class BuiltSlates {
         aSlateWithoutRoomForPromotionNeedsNoCall();
         Histories.check();
         OwnSlates.check();
+        ScoredSlates.check();
+        Affinities.check();
         Callers.check();
         System.out.println("passed");
     }
@@ -38,18 +39,19 @@ final class BuiltSlates {
     private static void check(Call call) throws Exception {
         // A lost reply is requested again. Only the best 500 candidates are sent, and they keep their positions.
         try (Prepared node = new Prepared(Status.UNAVAILABLE, BUILT)) {
-            RankRequest request = request("anna").skippedTrackIds(List.of("b", "other"));
+            RankRequest request = request("anna").arm(7).organicDepth(2).skippedTrackIds(List.of("b", "other"));
             for (int i = 0; i < 600; i++) {
                 request.add("t" + i, 0.1);
             }
             Slate slate = call.build(node, request, DEADLINE);
             Retries.check(slate.tracks().stream().map(Ranking.Track::candidate).toList(), List.of(1, 0));
             Retries.check(slate.placements(), List.of(PLACEMENT));
-            Retries.check(slate.tracks().get(1).lifted(), 0.75);
+            Retries.check(List.of(slate.tracks().get(1).relevance(), slate.tracks().get(1).owner()), List.of(0.5, "north"));
             var sent = node.slates.get(1);
             Retries.check(
                 List.of(sent.getTrackIdsCount(), sent.getSkippedTrackIdsList(), sent.getHoldOut()),
                 List.of(500, List.of("b"), true));
+            Retries.check(List.of(sent.getArm(), sent.getSlateLength(), sent.getOrganicDepth()), List.of(7, 2, 2));
         }
         // A refusal gives the slate without promotion, and does not affect the next call.
         try (Prepared node = new Prepared(Status.UNIMPLEMENTED, Prepared.invalid("market"), BUILT)) {
@@ -80,20 +82,18 @@ final class BuiltSlates {
             Retries.check(sent.getRelevancesList().subList(0, 4), List.of(2e6, 800., 700., 599.));
             Retries.check(List.of(sent.getTrackIdsCount(), sent.getTrackIds(499)), List.of(500, "t103"));
         }
-        // A cutoff is refused with the name of its replacement.
-        try (Prepared node = new Prepared()) {
-            Slate slate = call.build(node, request("anna").cutoff(0.5), DEADLINE);
-            Retries.check(List.of(shown(slate), code(slate)), List.of("[a, b] true", Status.Code.INVALID_ARGUMENT));
-            Retries.check(slate.error().orElseThrow().getMessage().contains("buildOwnSlate"), true);
-            Retries.check(node.slates, List.of());
+        // Without promotion, equal tracks keep their order, a repeated one has its highest relevance, and NaN is last.
+        try (Prepared node = new Prepared(Status.INVALID_ARGUMENT)) {
+            RankRequest odd = new RankRequest("anna", "radio", "SE").add("n", Double.NaN).add("a", .5).add("m", -.1);
+            odd.add("b", .2).add("c", .5).add("b", .5);
+            Retries.check(shown(node.client.buildSlate(odd, 6, HOLD_OUT, DEADLINE)), "[a, b, c, m, n] true");
         }
         // During an outage, only the first listener's request is sent, until a probe is answered.
         try (Prepared node = new Prepared()) {
             node.isDown = true;
-            Retries.check(shown(call.build(node, request("anna"), Client.SCORE_DEADLINE)), "[a, b] true");
+            Retries.check(shown(call.build(node, request("anna"), Callers.BRIEF)), "[a, b] true");
             Retries.check(shown(call.build(node, request("ben"), DEADLINE)), "[a, b] true");
             Retries.check(node.slates.stream().anyMatch(sent -> sent.getListenerId().equals("ben")), false);
-            // A node that reaches no shard still answers Score, so only a slate shows that the outage is over.
             Callers.until(() -> node.slates.stream().anyMatch(sent -> sent.getListenerId().equals("probe")));
             node.rule = (request, parent) -> BUILT;
             Callers.until(() -> call.build(node, request("anna"), DEADLINE).error().isEmpty());

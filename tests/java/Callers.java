@@ -1,6 +1,4 @@
 import andante.client.Client;
-import andante.client.HoldOut;
-import andante.client.RankRequest;
 import andante.client.Slate;
 import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
@@ -19,7 +17,7 @@ import java.util.concurrent.TimeUnit;
 final class Callers {
     private static final Duration DEADLINE = Retries.DEADLINE;
     /** The shortest deadline whose expiry begins an outage by itself. */
-    private static final Duration BRIEF = Client.SCORE_DEADLINE;
+    static final Duration BRIEF = Duration.ofMillis(250);
 
     private Callers() {}
 
@@ -36,14 +34,14 @@ final class Callers {
                 ? replyUnlessHasty(request)
                 : Status.INTERNAL;
             List<Callable<Slate>> oddCalls = List.of(
-                () -> slate(node.client.withHeader("traceparent", "odd"), "anna", BRIEF),
-                () -> slate(node.client, "hasty", Duration.ofMillis(10)),
+                () -> Retries.slate(node.client.withHeader("traceparent", "odd"), "anna", BRIEF),
+                () -> Retries.slate(node.client, "hasty", Duration.ofMillis(10)),
                 () -> Context.current().withDeadlineAfter(10, TimeUnit.MILLISECONDS, timer)
-                    .call(() -> slate(node.client, "hasty", BRIEF)),
-                () -> slate(node.client, "x".repeat(200_000), BRIEF));
+                    .call(() -> Retries.slate(node.client, "hasty", BRIEF)),
+                () -> Retries.slate(node.client, "x".repeat(200_000), BRIEF));
             for (Callable<Slate> oddCall : oddCalls) {
                 Retries.check(oddCall.call().error().isPresent(), true);
-                Retries.check(slate(node.client, "anna", DEADLINE).error(), Optional.empty());
+                Retries.check(Retries.slate(node.client, "anna", DEADLINE).error(), Optional.empty());
             }
         } finally {
             timer.shutdownNow();
@@ -56,11 +54,11 @@ final class Callers {
             node.rule = (request, route) -> route == null ? withoutRoute : Status.UNAVAILABLE;
             until(() -> {
                 String listener = "listener-" + node.slates.size();
-                slate(routed, listener, BRIEF);
+                Retries.slate(routed, listener, BRIEF);
                 return node.slates.stream().noneMatch(sent -> sent.getListenerId().equals(listener));
             });
             node.rule = (request, route) -> route == null ? withoutRoute : replyUnlessHasty(request);
-            until(() -> slate(routed, "anna", DEADLINE).error().isEmpty());
+            until(() -> Retries.slate(routed, "anna", DEADLINE).error().isEmpty());
         }
     }
 
@@ -81,9 +79,5 @@ final class Callers {
 
     private static String listenerOf(Object request) {
         return ((BuildSlateRequest) request).getListenerId();
-    }
-
-    private static Slate slate(Client client, String listener, Duration deadline) {
-        return client.buildSlate(new RankRequest(listener, "radio", "SE").add("a", 1.0), 1, HoldOut.NONE, deadline);
     }
 }

@@ -1,14 +1,12 @@
-import andante.client.ClaimOptions;
 import andante.client.History;
 import andante.client.HoldOut;
 import andante.client.RankRequest;
 import andante.client.Slate;
 import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
-import andante.v1.ClaimResponse;
-import andante.v1.Offer;
+import andante.v1.FinishSlateResponse;
+import andante.v1.GetScoresResponse;
 import andante.v1.Placement;
-import andante.v1.ScoreResponse;
 import com.google.protobuf.ByteString;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
@@ -114,23 +112,19 @@ final class Histories {
             node.client.buildSlate(request(), 1, HoldOut.NONE, DEADLINE);
             Retries.check(node.slates.stream().map(BuildSlateRequest::hasHistory).toList(), List.of(true, true, false));
         }
-        // The history also goes with a request for offers and with its claim.
-        Offer offer = Offer.newBuilder().setTrackId("c").setScore(1).build();
-        ScoreResponse offered = ScoreResponse.newBuilder().addOffers(offer).build();
-        ClaimResponse claimed = ClaimResponse.getDefaultInstance();
-        try (Prepared node = new Prepared(built, offered, claimed)) {
-            RankRequest request = request().slateLength(1).history(HISTORY).skippedTrackIds(List.of("a", "elsewhere"));
+        // The history also goes with both calls of a scored slate.
+        GetScoresResponse scored = GetScoresResponse.getDefaultInstance();
+        try (Prepared node = new Prepared(built, scored, FinishSlateResponse.getDefaultInstance())) {
+            RankRequest request = request().history(HISTORY).skippedTrackIds(List.of("a", "elsewhere"));
             node.client.buildSlate(request, 1, HoldOut.NONE, DEADLINE);
-            node.client.rank(request, DEADLINE);
-            node.client.claimOffers(List.of(offer), HISTORY, ClaimOptions.DEFAULT, DEADLINE);
-            Retries.check(node.slates.get(0).getHistory(), HISTORY.toMessage());
-            Retries.check(node.slates.get(0).getSkippedTrackIdsList(), List.of("a", "b"));
-            Retries.check(node.slates.get(0).getPromotedRecently(), 2);
-            Retries.check(node.scores.get(0).getHistory(), HISTORY.toMessage());
-            Retries.check(node.scores.get(0).getSkippedTrackIdsList(), List.of("a", "b"));
-            Retries.check(node.scores.get(0).getPromotedRecently(), 2);
-            Retries.check(node.claims.get(0).getHistory(), HISTORY.toMessage());
-            Retries.check(node.claims.get(0).getPromotedRecently(), 2);
+            node.client.buildScoredSlate(request, scores -> List.of("a"), List.of(), HoldOut.NONE, DEADLINE);
+            List<BuildSlateRequest> requests =
+                List.of(node.slates.get(0), node.scores.get(0).getSlate(), node.finishes.get(0).getSlate());
+            for (BuildSlateRequest sent : requests) {
+                Retries.check(sent.getHistory(), HISTORY.toMessage());
+                Retries.check(sent.getSkippedTrackIdsList(), List.of("a", "b"));
+                Retries.check(sent.getPromotedRecently(), 2);
+            }
         }
     }
 

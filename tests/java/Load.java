@@ -1,13 +1,11 @@
-import andante.client.ClaimOptions;
 import andante.client.Client;
 import andante.client.Events;
 import andante.client.HoldOut;
 import andante.client.RankRequest;
-import andante.client.Ranking;
+import andante.client.Scores;
 import andante.client.Slate;
 import andante.v1.CampaignServiceGrpc;
 import andante.v1.GetCampaignRequest;
-import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeKind;
 import andante.v1.OutcomeResult;
@@ -26,6 +24,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
 import java.util.stream.Collectors;
 
 /**
@@ -60,14 +59,14 @@ final class Load {
         }
     }
 
-    /** Asks until the campaign makes an offer, because pacing may hold it back. */
+    /** Asks until the campaign promotes its track, because pacing may hold it back. */
     private static void billAndReverseAPlay(Client client) {
-        RankRequest request = nearMiss("anna").add("other-7", -0.003).slateLength(SLATE_LENGTH);
+        RankRequest request = nearMiss("anna").add("other-7", -0.003);
+        Function<Scores, List<String>> rank = scores ->
+            List.of(scores.of("nl-01") > 0 ? "nl-01" : "organic-0", "organic-1", "organic-2", "organic-3", "organic-4");
         for (long end = System.nanoTime() + DEADLINE.toNanos(); System.nanoTime() - end < 0; ) {
-            Ranking ranking = client.rank(request, DEADLINE);
-            List<Offer> offers = ranking.tracks().stream().flatMap(track -> track.offer().stream()).toList();
-            ranking = ranking.withClaims(client.claimOffers(offers, ClaimOptions.DEFAULT, DEADLINE));
-            Placement placement = ranking.tracks().get(0).placement().orElse(null);
+            Slate slate = client.buildScoredSlate(request, rank, List.of(), HoldOut.NONE, DEADLINE);
+            Placement placement = slate.tracks().get(0).placement().orElse(null);
             if (placement != null) {
                 OutcomeEvent event = Events.played(placement.getToken(), Duration.ofSeconds(187));
                 Retries.check(client.report(List.of(event), DEADLINE).get(0).getBilledMicros(), 1_000L);
@@ -76,7 +75,7 @@ final class Load {
                 return;
             }
         }
-        throw new AssertionError("no offer was placed");
+        throw new AssertionError("nothing was placed");
     }
 
     /** Returns a request whose promoted track just misses the slate. */

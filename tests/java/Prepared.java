@@ -1,16 +1,15 @@
 import andante.client.Client;
 import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
-import andante.v1.ClaimRequest;
-import andante.v1.ClaimResponse;
+import andante.v1.FinishSlateRequest;
+import andante.v1.FinishSlateResponse;
+import andante.v1.GetScoresRequest;
+import andante.v1.GetScoresResponse;
 import andante.v1.OutcomeServiceGrpc;
 import andante.v1.ReportRequest;
 import andante.v1.ReportResponse;
 import andante.v1.ReverseRequest;
 import andante.v1.ReverseResponse;
-import andante.v1.ScoreRequest;
-import andante.v1.ScoreResponse;
-import andante.v1.ScoreServiceGrpc;
 import andante.v1.SlateServiceGrpc;
 import com.google.protobuf.Any;
 import com.google.protobuf.ByteString;
@@ -54,8 +53,8 @@ final class Prepared implements AutoCloseable {
     private static final Context.Key<String> CURRENT_PARENT = Context.key("traceparent");
 
     final List<BuildSlateRequest> slates = new CopyOnWriteArrayList<>();
-    final List<ScoreRequest> scores = new CopyOnWriteArrayList<>();
-    final List<ClaimRequest> claims = new CopyOnWriteArrayList<>();
+    final List<GetScoresRequest> scores = new CopyOnWriteArrayList<>();
+    final List<FinishSlateRequest> finishes = new CopyOnWriteArrayList<>();
     final List<ReportRequest> reports = new CopyOnWriteArrayList<>();
     final List<ReverseRequest> reversals = new CopyOnWriteArrayList<>();
     /** The connections on which calls have arrived, by the client's end. */
@@ -83,18 +82,17 @@ final class Prepared implements AutoCloseable {
                     slates.add(request);
                     answer(request, BuildSlateResponse.class, caller);
                 }
-            })
-            .addService(new ScoreServiceGrpc.ScoreServiceImplBase() {
+
                 @Override
-                public void score(ScoreRequest request, StreamObserver<ScoreResponse> caller) {
+                public void getScores(GetScoresRequest request, StreamObserver<GetScoresResponse> caller) {
                     scores.add(request);
-                    answer(request, ScoreResponse.class, caller);
+                    answer(request, GetScoresResponse.class, caller);
                 }
 
                 @Override
-                public void claim(ClaimRequest request, StreamObserver<ClaimResponse> caller) {
-                    claims.add(request);
-                    answer(request, ClaimResponse.class, caller);
+                public void finishSlate(FinishSlateRequest request, StreamObserver<FinishSlateResponse> caller) {
+                    finishes.add(request);
+                    answer(request, FinishSlateResponse.class, caller);
                 }
             })
             .addService(new OutcomeServiceGrpc.OutcomeServiceImplBase() {

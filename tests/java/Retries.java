@@ -1,19 +1,17 @@
 import andante.client.Client;
-import andante.v1.Candidate;
-import andante.v1.ClaimRequest;
-import andante.v1.ClaimResponse;
-import andante.v1.Offer;
+import andante.client.HoldOut;
+import andante.client.RankRequest;
+import andante.client.Slate;
+import andante.v1.BuildSlateResponse;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeStatus;
 import andante.v1.ReportResponse;
-import andante.v1.ScoreRequest;
-import andante.v1.ScoreResponse;
 import io.grpc.Status;
-import io.grpc.StatusRuntimeException;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
+import java.util.Optional;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
@@ -23,23 +21,17 @@ final class Retries {
     static final Duration DEADLINE = Duration.ofSeconds(30);
 
     public static void main(String[] args) throws Exception {
-        ScoreRequest request = ScoreRequest.newBuilder()
-            .setOffers(true)
-            .setSlateLength(1)
-            .addCandidates(Candidate.newBuilder().setTrackId("t"))
-            .build();
-        ScoreResponse lifted =
-            ScoreResponse.newBuilder().addOffers(Offer.newBuilder().setTrackId("t").setScore(0.5)).build();
-        // A request for offers is repeated unchanged, whether or not a node has worked on it.
+        BuildSlateResponse built = BuildSlateResponse.getDefaultInstance();
+        // A request is repeated unchanged, whether or not a node has worked on it.
         Object draining = Prepared.refusal(Status.UNAVAILABLE, "DRAINING");
-        try (Prepared node = new Prepared(draining, Status.UNAVAILABLE, lifted)) {
-            check(node.client.score(request, DEADLINE), lifted);
-            check(node.scores, Collections.nCopies(3, request));
+        try (Prepared node = new Prepared(draining, Status.UNAVAILABLE, built)) {
+            check(slate(node.client, "anna", DEADLINE).error(), Optional.empty());
+            check(node.slates, Collections.nCopies(3, node.slates.get(0)));
         }
         // A header goes with every attempt of the client that has it.
-        try (Prepared node = new Prepared(Status.UNAVAILABLE, lifted, lifted)) {
-            node.client.withHeader("traceparent", "old").withHeader("Traceparent", "new").score(request, DEADLINE);
-            node.client.score(request, DEADLINE);
+        try (Prepared node = new Prepared(Status.UNAVAILABLE, built, built)) {
+            slate(node.client.withHeader("traceparent", "old").withHeader("Traceparent", "new"), "anna", DEADLINE);
+            slate(node.client, "anna", DEADLINE);
             check(node.traceParents, List.of("new", "new"));
             node.client.withHeader("Authorization", "mine");
             throw new AssertionError("the header was accepted");
@@ -48,10 +40,8 @@ final class Retries {
         }
         // What is refused is not repeated.
         try (Prepared node = new Prepared(Status.INVALID_ARGUMENT)) {
-            node.client.score(ScoreRequest.getDefaultInstance(), DEADLINE);
-            throw new AssertionError("it was refused");
-        } catch (StatusRuntimeException e) {
-            check(e.getStatus().getCode(), Status.Code.INVALID_ARGUMENT);
+            Status status = slate(node.client, "anna", DEADLINE).error().orElseThrow().getStatus();
+            check(List.of(status.getCode(), node.slates.size()), List.of(Status.Code.INVALID_ARGUMENT, 1));
         }
         // Events are reported until their fate is known; "+": an earlier try may have counted it.
         report(List.of(results("BILLED", "RECORDED")), "BILLED", "RECORDED");
@@ -60,28 +50,26 @@ final class Retries {
         report(List.of(Status.UNAVAILABLE, results("DUPLICATE", "BILLED")), "DUPLICATE+", "BILLED+");
         // A node that has come back in another cluster does nothing, wherever the client meets it.
         String ours = "a".repeat(32);
-        List<Object> claims = Collections.nCopies(12, ClaimResponse.getDefaultInstance());
-        try (Prepared wrong = new Prepared("b".repeat(32), claims);
-                Prepared second = new Prepared(ours, claims);
-                Prepared third = new Prepared(ours, claims)) {
+        List<Object> replies = Collections.nCopies(12, built);
+        try (Prepared wrong = new Prepared("b".repeat(32), replies);
+                Prepared second = new Prepared(ours, replies);
+                Prepared third = new Prepared(ours, replies)) {
             List<Prepared> nodes = List.of(wrong, second, third);
             List<String> addresses = nodes.stream().map(node -> node.address).collect(Collectors.toList());
             try (Client client = Client.connectPlain(addresses)) {
                 for (int i = 0; i < 12; i++) {
-                    client.claim(ClaimRequest.getDefaultInstance(), DEADLINE);
+                    check(slate(client, "listener-" + i, DEADLINE).error(), Optional.empty());
                 }
             }
-            check(wrong.claims, List.of());
+            check(wrong.slates, List.of());
             // Calls and health checks share one connection.
             check(List.of(second.connections.size(), third.connections.size()), List.of(1, 1));
             // Nothing was done twice, and no placement was given up.
-            check(nodes.stream().mapToInt(node -> node.claims.size()).sum(), 12);
+            check(nodes.stream().mapToInt(node -> node.slates.size()).sum(), 12);
             // Without a majority, the client uses neither cluster.
             try (Client client = Client.connectPlain(addresses.subList(0, 2))) {
-                client.score(ScoreRequest.getDefaultInstance(), Duration.ofSeconds(3));
-                throw new AssertionError("a node was asked");
-            } catch (StatusRuntimeException e) {
-                check(nodes.stream().mapToInt(node -> node.scores.size()).sum(), 0);
+                check(slate(client, "anna", Duration.ofSeconds(3)).error().isPresent(), true);
+                check(nodes.stream().mapToInt(node -> node.slates.size()).sum(), 12);
             }
         }
         // Addresses without a port are told at once.
@@ -99,22 +87,17 @@ final class Retries {
             }
         }
         // Without a node, the error says why as soon as the first connection has failed.
-        try (Client client = Client.connectPlain(List.of("127.0.0.1:1"))) {
-            long end = System.nanoTime() + DEADLINE.toNanos();
-            while (!errorOfAScore(client).contains("refused")) {
-                check(System.nanoTime() - end < 0, true);
+        Callers.until(() -> {
+            // A client repeats the error that began its outage, so each round needs a new one.
+            try (Client client = Client.connectPlain(List.of("127.0.0.1:1"))) {
+                return slate(client, "anna", Callers.BRIEF).error().orElseThrow().getMessage().contains("refused");
             }
-        }
+        });
         System.out.println("passed");
     }
 
-    private static String errorOfAScore(Client client) {
-        try {
-            client.score(ScoreRequest.getDefaultInstance());
-            throw new AssertionError("nobody answers");
-        } catch (StatusRuntimeException e) {
-            return e.getMessage();
-        }
+    static Slate slate(Client client, String listener, Duration deadline) {
+        return client.buildSlate(new RankRequest(listener, "radio", "SE").add("a", 1.0), 1, HoldOut.NONE, deadline);
     }
 
     private static void report(List<Object> answers, String... expected) throws Exception {

@@ -6,10 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 import grpc
-from mocks import DEADLINE_S, LOST, Asyncio, Blocking, give, results, until_cancelled
+from mocks import DEADLINE_S, LOST, Asyncio, Blocking, give, results, slate_reply, until_cancelled
 
 from andante import BatcherConfig, InvalidRequestError, Slate, TransientError, header, not_used
-from andante.v1.score_pb2 import BuildSlateRequest, BuildSlateResponse, ScoreResponse
 
 # The shortest deadline whose expiry begins an outage by itself.
 BRIEF_S = 0.25
@@ -19,13 +18,9 @@ def built(client: Any, deadline_s: float = DEADLINE_S, listener: str = "anna") -
     return client.build_slate({"a": 1}, 1, listener_id=listener, surface="radio", market="SE", deadline_s=deadline_s)
 
 
-def promoted(client: Any, deadline_s: float = DEADLINE_S, listener: str = "anna") -> Slate:
+def scored(client: Any, deadline_s: float = DEADLINE_S, listener: str = "anna") -> Slate:
     who = {"listener_id": listener, "surface": "radio", "market": "SE"}
-    return client.promote({"a": 1}, list, score_deadline_s=deadline_s, **who)
-
-
-def reply_to(request: Any) -> Any:
-    return BuildSlateResponse() if isinstance(request, BuildSlateRequest) else ScoreResponse()
+    return client.build_scored_slate({"a": 1}, lambda scores: ["a"], deadline_s=deadline_s, **who)
 
 
 def value_of(name: str, context: grpc.ServicerContext) -> Any:
@@ -39,14 +34,14 @@ class Callers(Blocking):
             self.assertLess(time.monotonic(), until, "the condition never held")
 
     def test_a_call_that_causes_its_own_failure_begins_no_outage(self) -> None:
-        self.set_constant("andante.score_calls.SCORE_DEADLINE_S", DEADLINE_S)
-        self.set_constant("andante.slate_calls.CLAIM_DEADLINE_S", DEADLINE_S)
+        self.set_constant("andante.slate_calls.SLATE_DEADLINE_S", DEADLINE_S)
 
         def answer(request: Any, context: grpc.ServicerContext) -> Any:
-            if value_of("traceparent", context) or request.listener_id not in ("anna", "probe"):
+            listener = getattr(request, "slate", request).listener_id
+            if value_of("traceparent", context) or listener not in ("anna", "probe"):
                 give(grpc.StatusCode.INTERNAL, request, context)
             # The probe stays unanswered, so it cannot end an outage before the next call has met it.
-            return until_cancelled(request, context) if request.listener_id == "probe" else reply_to(request)
+            return until_cancelled(request, context) if listener == "probe" else slate_reply(request, context)
 
         def with_a_header(slate: Any, client: Any) -> Slate:
             with header("traceparent", "odd"):
@@ -57,7 +52,7 @@ class Callers(Blocking):
             "deadline": lambda slate, client: slate(client, 0.01, "ben"),
             "request": lambda slate, client: slate(client, BRIEF_S, "x" * 200_000),
         }
-        for slate in (built, promoted):
+        for slate in (built, scored):
             for name, odd_call in odd_calls.items():
                 with self.subTest(slate=slate.__name__, odd=name):
                     client, _ = self.serve(answer)
@@ -65,7 +60,7 @@ class Callers(Blocking):
                     self.assertIsNone(slate(client).error)
 
     def test_an_outage_begins_and_ends_behind_a_proxy_that_routes_by_a_header(self) -> None:
-        self.set_constant("andante.slate_calls.CLAIM_DEADLINE_S", BRIEF_S)
+        self.set_constant("andante.slate_calls.SLATE_DEADLINE_S", BRIEF_S)
         for without_route in (LOST, grpc.StatusCode.UNIMPLEMENTED):
             with self.subTest(without_route=without_route):
                 self.check_outage_behind_a_proxy(without_route)
@@ -76,7 +71,7 @@ class Callers(Blocking):
         def proxy(request: Any, context: grpc.ServicerContext) -> Any:
             if value_of("route", context) != "andante":
                 give(without_route, request, context)
-            return reply_to(request) if is_back.is_set() else give(LOST, request, context)
+            return slate_reply(request, context) if is_back.is_set() else give(LOST, request, context)
 
         def is_turned_away() -> bool:
             listener = f"listener-{len(requests)}"
@@ -91,7 +86,7 @@ class Callers(Blocking):
             self.until(lambda: built(client).error is None)
 
     def test_headers_that_would_break_the_shared_connection_are_not_sent(self) -> None:
-        client, requests = self.serve(lambda request, context: reply_to(request))
+        client, requests = self.serve(slate_reply)
         with header("a", "x" * 9_000), header("b", "x" * 9_000), self.assertLogs("andante", "WARNING"):
             self.assertIsInstance(built(client, BRIEF_S).error, InvalidRequestError)
         self.assertIsNone(built(client).error)

@@ -4,13 +4,13 @@ import json
 import unittest
 from datetime import datetime, timedelta, timezone
 
-from mocks import DEADLINE_S, Asyncio, Blocking
-from slates import OPTIONS, RELEVANCES, best, offers, placed
+from mocks import DEADLINE_S, Asyncio, Blocking, slate_reply
 
 from andante import History, Slate
-from andante.v1.score_pb2 import BuildSlateResponse, ClaimResponse, Placement, ScoreResponse
+from andante.v1.score_pb2 import BuildSlateResponse, Placement
 
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
+RELEVANCES = {"a": 1.0, "b": 0.9, "c": 0.8, "d": 0.7, "e": 0.1}
 NOW = datetime.fromtimestamp(1_800_000_000, timezone.utc)
 MILLISECOND = timedelta(milliseconds=1)
 # The Rust tests have the same text.
@@ -123,20 +123,16 @@ class Requests(Blocking):
             client.build_slate(RELEVANCES, 2, history=history, **WHO)
         self.assertEqual([request.HasField("history") for request in requests], [True, False])
 
-    def test_every_request_and_every_claim_carries_the_history(self):
-        offered = [ScoreResponse(offers=offers(c=1)), ClaimResponse(results=[placed("c")])]
-        kept = BuildSlateResponse(kept_own_slate=True)
-        client, requests = self.serve(kept, kept, *offered * 2)
+    def test_every_request_carries_the_history(self):
+        client, requests = self.serve(slate_reply)
         history = History.from_json(STORED)
         past = {"history": history, "skipped_track_ids": ["a"]}
         client.build_own_slate(RELEVANCES, ["b", "a"], **past, **WHO)
         client.build_slate(RELEVANCES, 2, **past, **WHO)
-        client.promote(RELEVANCES, best(2), **past, **OPTIONS)
-        reply = client.offers(RELEVANCES, slate_length=2, **past, **WHO)
-        client.claim(reply.offers, history=history, deadline_s=DEADLINE_S)
-        self.assertEqual([(sent.history, sent.promoted_recently) for sent in requests], [(history.to_message(), 2)] * 6)
-        skipped = [sorted(sent.skipped_track_ids) for sent in requests if hasattr(sent, "skipped_track_ids")]
-        self.assertEqual(skipped, [["a", "d"]] * 4)
+        client.build_scored_slate(RELEVANCES, lambda scores: ["b", "a"], **past, **WHO)
+        slates = [getattr(request, "slate", request) for request in requests]
+        self.assertEqual([(sent.history, sent.promoted_recently) for sent in slates], [(history.to_message(), 2)] * 4)
+        self.assertEqual([sorted(sent.skipped_track_ids) for sent in slates], [["a", "d"]] * 4)
 
 
 class AsyncRequests(Asyncio, Requests):

@@ -8,12 +8,12 @@ import sys
 import time
 import unittest
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
 
 from mocks import DEADLINE_S, Asyncio, Blocking
-from slates import best
 
 import andante
 from andante import Client, History, impression, last_report, not_used, saved, status_name
@@ -22,7 +22,8 @@ from andante.v1.campaign_pb2_grpc import CampaignServiceStub
 from andante.v1.cluster_pb2 import UpdateClusterSettingsRequest
 from andante.v1.cluster_pb2_grpc import ClusterServiceStub
 from andante.v1.feed_pb2 import FEED_ROW_KIND_BILLING, FEED_ROW_KIND_REVERSAL
-from andante.v1.score_pb2 import DECISION_REASON_SKIPPED
+from andante.v1.score_pb2 import DECISION_REASON_SKIPPED, BuildSlateRequest, GetScoresRequest
+from andante.v1.score_pb2_grpc import SlateServiceStub
 
 PACKAGE = Path(__file__).resolve().parents[2] / "src/client/python"
 ADDRESSES = os.environ["ANDANTE_ADDR"]
@@ -32,7 +33,7 @@ PATIENT = {"deadline_s": DEADLINE_S}
 ORGANIC = dict.fromkeys("abcde", 1.0)
 # Anna's point is 0.59.
 HELD_OUT = {"listener_id": "anna", "hold_out_share": 0.6}
-# The budget is so large that pacing never holds an offer back.
+# The budget is so large that pacing never holds a promotion back.
 MONEY = {"budget": Decimal(1_000_000), "price": Decimal("0.02")}
 
 
@@ -87,17 +88,25 @@ class Live(Blocking):
         ledger = self.andante.get_campaign(self.name, **PATIENT).ledger
         counts = (ledger.settled, ledger.billed, ledger.skips, ledger.saves, ledger.held_out_streams)
         self.assertEqual(counts, (Decimal("0.02"), 1, 1, 1, 1))
-        [result] = self.andante.claim([streamed.token], **PATIENT)
-        self.assertEqual(status_name(result), "INVALID_QUOTE")
 
     def test_a_promoted_track_displaces_no_track_of_a_running_campaign(self):
         rival, near = f"{self.name}-rival", f"{self.name}-near"
         self.andante.create_campaign(self.name, **self.settings | {"track_ids": [self.name, rival, near]}, **PATIENT)
         relevances = {"first": 1.0, "second": 0.99, rival: 0.98, near: 0.97, self.name: 0.96}
-        options = {"organic_depth": 4, "score_deadline_s": DEADLINE_S, "claim_deadline_s": DEADLINE_S, **WHO}
-        slate = until(lambda: self.andante.promote(relevances, best(3), **options), lambda s: s.placements)
-        self.assertEqual((slate.tracks, slate.displaced), (["first", self.name, rival], ["second"]))
-        self.assertEqual({(o.track_id, o.protects) for o in slate.offers}, {(self.name, False), (rival, True)})
+
+        def rank(scores):
+            boosted = {track: relevance * (1 + scores.of(track)) for track, relevance in relevances.items()}
+            given.append(scores)
+            chosen = sorted(boosted, key=lambda track: (scores.protects(track), boosted[track]), reverse=True)[:3]
+            return sorted(chosen, key=relevances.get, reverse=True)
+
+        given = []
+        options = {"organic_depth": 4, **WHO, **PATIENT}
+        slate = until(lambda: self.andante.build_scored_slate(relevances, rank, **options), lambda s: s.placements)
+        self.assertEqual((slate.tracks, slate.displaced), (["first", rival, self.name], ["second"]))
+        self.assertEqual([track for track in relevances if given[-1].of(track)], [self.name])
+        self.assertEqual([track for track in relevances if given[-1].protects(track)], [rival])
+        self.assertEqual((slate.owners, slate.opt_ins), ({self.name: self.name}, set()))
         self.assertAlmostEqual(slate.listener_cost, 0.03 / 2.97)
 
         limits = {"skipped_track_ids": [near], **WHO, **PATIENT}
@@ -111,9 +120,27 @@ class Live(Blocking):
             history.record(self.promote(history=history, **group), now)
         self.assertEqual(history.promoted_recently, 2)
         history.record_skip(self.name, now)
-        limits = {"slate_length": 1, "skipped_track_ids": history.skipped_track_ids, "explain": True, **WHO, **PATIENT}
-        reply = until(lambda: self.andante.offers({"organic": 1.0, self.name: 0.99}, **limits), lambda r: r.decisions)
-        self.assertEqual((list(reply.offers), reply.decisions[0].reason), ([], DECISION_REASON_SKIPPED))
+        slate = BuildSlateRequest(track_ids=["organic", self.name], relevances=[1.0, 0.99], slate_length=1, **WHO)
+        slate.skipped_track_ids.extend(history.skipped_track_ids)
+        request = GetScoresRequest(slate=slate, explain=True)
+        reply = until(
+            lambda: self.andante.call(lambda node: SlateServiceStub(node).GetScores, request, DEADLINE_S),
+            lambda r: r.decisions,
+        )
+        self.assertEqual((list(reply.scores), reply.decisions[0].reason), ([0, 0], DECISION_REASON_SKIPPED))
+
+    def test_parallel_requests_with_one_history_keep_a_cap(self):
+        self.andante.create_campaign(self.name, **self.settings, frequency_cap=1, **PATIENT)
+        self.until_connected(self.andante)
+        relevances = ORGANIC | {self.name: 0.999}
+
+        def shelf(listener):
+            options = WHO | PATIENT | {"listener_id": listener, "history": History()}
+            return len(self.andante.build_slate(relevances, len(ORGANIC), **options).placements)
+
+        with ThreadPoolExecutor(6) as pool:
+            for _ in range(5):
+                self.assertEqual(until(lambda: sum(pool.map(shelf, [uuid.uuid4().hex] * 6)), bool), 1)
 
     def test_an_own_slate_keeps_its_order_and_its_history_reaches_the_cap(self):
         self.andante.create_campaign(self.name, **self.settings, frequency_cap=1, **PATIENT)
@@ -121,7 +148,9 @@ class Live(Blocking):
         own = ["seed", "b", 7, "a"]
 
         def build(history):
-            return self.andante.build_own_slate(relevances, own, pinned=["seed"], history=history, **WHO, **PATIENT)
+            # A node also counts its own latest placements, so only a new listener shows what the history does.
+            options = WHO | PATIENT | {"listener_id": uuid.uuid4().hex}
+            return self.andante.build_own_slate(relevances, own, pinned=["seed"], history=history, **options)
 
         history = History()
         slate = until(lambda: build(history), lambda s: s.placements or s.error)

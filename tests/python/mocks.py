@@ -20,6 +20,7 @@ from andante.v1 import (
     outcome_pb2,
     outcome_pb2_grpc,
     owner_pb2_grpc,
+    score_pb2,
     score_pb2_grpc,
     track_pb2_grpc,
 )
@@ -50,7 +51,7 @@ DRAINING = Refusal(grpc.StatusCode.UNAVAILABLE, "DRAINING")
 
 
 class Prepared(
-    score_pb2_grpc.ScoreServiceServicer,
+    score_pb2_grpc.SlateServiceServicer,
     outcome_pb2_grpc.OutcomeServiceServicer,
     campaign_pb2_grpc.CampaignServiceServicer,
     feed_pb2_grpc.FeedServiceServicer,
@@ -67,6 +68,7 @@ class Prepared(
         self.answers = answers
         self.cluster = cluster
         self.requests = []
+        self.server = None
         self.lock = threading.Lock()
 
     def answer(self, request, context):
@@ -93,7 +95,8 @@ class Prepared(
     def collect(self, requests, context):
         return self.answer(list(requests), context)
 
-    BuildSlate = Score = Claim = Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
+    BuildSlate = GetScores = FinishSlate = answer
+    Report = CreateCampaign = GetCampaign = ListCampaigns = UpdateCampaign = answer
     Reverse = AcknowledgeFeed = BookAdjustment = answer
     GetOwner = ListOwners = ListJournal = SetTerms = RecordPayment = SetSuspension = answer
     PutTracks = RemoveTracks = GetTracks = ListTracks = answer
@@ -117,6 +120,14 @@ def until_cancelled(request, context):
     if context.add_callback(ended.set):
         ended.wait(DEADLINE_S)
     context.abort(grpc.StatusCode.CANCELLED, "the caller has gone")
+
+
+def slate_reply(request, context):
+    """An answer without tracks to any call for a slate."""
+    if isinstance(request, score_pb2.GetScoresRequest):
+        return score_pb2.GetScoresResponse()
+    built = score_pb2.BuildSlateResponse(kept_own_slate=True)
+    return score_pb2.FinishSlateResponse(slate=built) if isinstance(request, score_pb2.FinishSlateRequest) else built
 
 
 def results(*names):
@@ -165,7 +176,7 @@ class Blocking(unittest.TestCase):
 
     def node(self, prepared):
         server = grpc.server(ThreadPoolExecutor(4))
-        score_pb2_grpc.add_ScoreServiceServicer_to_server(prepared, server)
+        prepared.server = server
         score_pb2_grpc.add_SlateServiceServicer_to_server(prepared, server)
         outcome_pb2_grpc.add_OutcomeServiceServicer_to_server(prepared, server)
         campaign_pb2_grpc.add_CampaignServiceServicer_to_server(prepared, server)

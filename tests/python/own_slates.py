@@ -35,7 +35,7 @@ class OwnSlates(Blocking):
             self.assertEqual(sent.skipped_track_ids, ["c"])
 
     def test_a_reply_that_has_not_kept_the_order_is_released(self):
-        self.set_constant("andante.slate_calls.SCORE_DEADLINE_S", DEADLINE_S)
+        self.set_constant("andante.slate_calls.RELEASE_DEADLINE_S", DEADLINE_S)
         held_out = Placement(track_id="d", token=b"d")
         by_relevance = BuildSlateResponse(tracks=[{"track_id": "a"}, PROMOTED], held_out=[held_out], listener_cost=0.1)
         client, requests = self.serve(by_relevance, results("RELEASED", "RELEASED"))

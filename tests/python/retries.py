@@ -13,15 +13,22 @@ from mocks import DEADLINE_S, DRAINING, LOST, Asyncio, Blocking, Prepared, Refus
 import andante
 from andante import channels, status_name
 from andante.v1 import campaign_pb2, feed_pb2, outcome_pb2, score_pb2
-from andante.v1.score_pb2_grpc import ScoreServiceStub
+from andante.v1.score_pb2_grpc import SlateServiceStub
 
 WHO = {"listener_id": "anna", "surface": "radio", "market": "SE"}
-PLACED = score_pb2.ClaimResponse(results=[{"status": "CLAIM_STATUS_PLACED"}])
-LIFTED = score_pb2.ScoreResponse(
-    offers=[{"track_id": "a", "score": 0.5, "campaign": "spring"}],
-    decisions=[{"track_id": "a", "score": 0.5}],
-    coverage={"shards_asked": 1},
-)
+REQUEST = score_pb2.BuildSlateRequest(slate_length=1, **WHO)
+BUILT = score_pb2.BuildSlateResponse(tracks=[{"track_id": "a"}])
+
+
+def call(client):
+    """Makes a call for which the client uses its nodes in turn, and which raises its error."""
+    return client.call(lambda node: SlateServiceStub(node).BuildSlate, REQUEST, DEADLINE_S)
+
+
+def build(client, listener):
+    slate = client.build_slate({"a": 1}, 1, deadline_s=DEADLINE_S, **WHO | {"listener_id": f"listener-{listener}"})
+    if slate.error:
+        raise slate.error
 
 
 class Retries(Blocking):
@@ -32,63 +39,31 @@ class Retries(Blocking):
         reserved.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{reserved.getsockname()[1]}"
 
-    def test_a_score_is_repeated_unchanged(self):
-        client, requests = self.serve(DRAINING, LOST, LIFTED)
-        request = score_pb2.ScoreRequest(offers=True, slate_length=1, **WHO)
-        self.assertEqual(client.score(request, DEADLINE_S), LIFTED)
-        self.assertEqual(requests, [request] * 3)
+    def allow_no_retry(self):
+        self.set_constant("andante.retry.LAST_SHARE", 1)
 
-    def test_offers_travel_as_packed_lists_and_are_repeated(self):
-        reply = score_pb2.ScoreResponse(offers=[{"track_id": "b", "score": 0.5}])
-        client, requests = self.serve(LOST, reply)
-        options = {"slate_length": 1, "arm": 3, "explain": True, **WHO}
-        self.assertEqual(client.offers({"a": 2, "b": 1.5}, deadline_s=DEADLINE_S, **options), reply)
-        lists = {"track_ids": ["a", "b"], "relevances": [2, 1.5]}
-        self.assertEqual(requests, [score_pb2.ScoreRequest(offers=True, **lists, **options)] * 2)
+    def test_a_call_is_repeated_unchanged(self):
+        client, requests = self.serve(DRAINING, Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"), LOST, BUILT)
+        self.assertEqual(call(client), BUILT)
+        self.assertEqual(requests, [REQUEST] * 4)
 
-    def test_a_claim_is_not_repeated_after_it_may_have_reached_a_node(self):
-        for failure in [LOST, grpc.StatusCode.INTERNAL, Refusal(grpc.StatusCode.DEADLINE_EXCEEDED, "DEADLINE")]:
-            with self.subTest(failure=failure):
-                client, requests = self.serve(failure, failure, PLACED)
-                with self.assertRaises(andante.UnknownFateError):
-                    client.claim([b"quote"], deadline_s=DEADLINE_S)
-                with self.assertRaises(andante.UnknownFateError):
-                    client.call(lambda node: ScoreServiceStub(node).Claim, score_pb2.ClaimRequest(), DEADLINE_S)
-                self.assertEqual(len(requests), 2)
-
-    def test_a_claim_is_repeated_if_the_node_did_nothing(self):
-        client, requests = self.serve(DRAINING, Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"), PLACED)
-        [result] = client.claim([score_pb2.Offer(quote=b"quote")], hold_out=True, deadline_s=DEADLINE_S)
-        self.assertEqual(status_name(result), "PLACED")
-        self.assertEqual(requests, [score_pb2.ClaimRequest(quotes=[b"quote"], hold_out=True)] * 3)
-
-    def test_a_claim_gets_its_whole_deadline_in_one_attempt(self):
-        left_s = []
-        client, _ = self.serve(lambda request, context: left_s.append(context.time_remaining()) or PLACED)
-        client.claim([b"quote"], deadline_s=1_000)
-        self.assertGreater(left_s[0], 900)
-
-    def test_a_claim_without_an_answer_ends_at_its_deadline(self):
-        client, _ = self.serve(PLACED, until_cancelled)
-        client.claim([b"quote"], deadline_s=DEADLINE_S)
-        with self.assertRaises(andante.UnknownFateError) as raised:
-            client.claim([b"quote"], deadline_s=0.05)
-        self.assertIn(raised.exception.code(), (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED))
+    def test_a_call_without_an_answer_ends_at_its_deadline(self):
+        client, _ = self.serve(BUILT, until_cancelled)
+        call(client)
+        error = client.build_slate({"a": 1}, 1, deadline_s=0.05, **WHO).error
+        self.assertIsInstance(error, andante.UnknownFateError)
+        self.assertIn(error.code(), (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED))
 
     def test_what_is_refused_is_not_repeated(self):
         client, requests = self.serve(grpc.StatusCode.INVALID_ARGUMENT)
-        calls = [
-            lambda: client.score(score_pb2.ScoreRequest(), DEADLINE_S),
-            lambda: client.report([outcome_pb2.OutcomeEvent()], DEADLINE_S),
-            lambda: client.claim([b"quote"], deadline_s=DEADLINE_S),
-            lambda: client.offers({"a": 1}, slate_length=1, deadline_s=DEADLINE_S, **WHO),
-        ]
-        for number, call in enumerate(calls, start=1):
+        calls = [lambda: call(client), lambda: client.report([outcome_pb2.OutcomeEvent()], DEADLINE_S)]
+        for number, refused_call in enumerate(calls, start=1):
             with self.assertRaises(grpc.RpcError) as refused:
-                call()
+                refused_call()
             self.assertEqual((refused.exception.code(), len(requests)), (grpc.StatusCode.INVALID_ARGUMENT, number))
 
     def test_errors_have_types_and_still_work_like_those_of_grpc(self):
+        self.allow_no_retry()
         table = [
             ("INVALID_ARGUMENT", "INVALID_REQUEST", andante.InvalidRequestError),
             ("RESOURCE_EXHAUSTED", "MESSAGE_TOO_LARGE", andante.InvalidRequestError),
@@ -106,7 +81,7 @@ class Retries(Blocking):
         for code, reason, kind in table:
             with self.subTest(reason=reason):
                 with self.assertRaises(grpc.RpcError) as raised:
-                    client.claim([b"quote"], deadline_s=DEADLINE_S)
+                    call(client)
                 # Errors are pickled on their way out of a worker process.
                 error = pickle.loads(pickle.dumps(raised.exception))
                 self.assertIsInstance(error, grpc.Call)
@@ -144,26 +119,26 @@ class Retries(Blocking):
     def test_a_node_that_comes_back_in_another_cluster_gets_no_calls(self):
         ours, other = "a" * 32, "b" * 32
         # In turns: the wrong node is met first, as by a client that was started after it had lost its volume.
-        nodes = [self.node(Prepared([PLACED], cluster)) for cluster in (other, ours, ours)]
+        nodes = [self.node(Prepared([BUILT], cluster)) for cluster in (other, ours, ours)]
         client = self.client([address for address, _ in nodes])
         self.until_connected(client)
         for _ in range(12):
-            client.claim([b"quote"], deadline_s=DEADLINE_S)
+            call(client)
         done = [len(prepared.requests) for _, prepared in nodes]
         self.assertLessEqual(done[0], 2, "until the third node was met")
         self.assertEqual(sum(done), 12, "nothing was done twice, and no placement was given up")
         # It has found its data; the client learns that when it connects again.
         nodes[0][1].cluster = ours
-        client._nodes.home.forget(client._nodes.channels[0])
+        client._nodes.home.forget(next(iter(client._nodes.channels)))
         before = done[0]
         for _ in range(12):
-            client.claim([b"quote"], deadline_s=DEADLINE_S)
+            call(client)
         self.assertGreaterEqual(len(nodes[0][1].requests), before + 3)
 
     def test_a_node_that_never_answers_gets_no_attempt_even_through_an_interceptor(self) -> None:
         silent = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(silent.close)
-        address, _ = self.node(Prepared([LIFTED]))
+        address, _ = self.node(Prepared([BUILT]))
         open_channel = grpc.insecure_channel
         interceptor = mock.Mock(grpc.StreamStreamClientInterceptor)
         with mock.patch(
@@ -171,22 +146,22 @@ class Retries(Blocking):
         ):
             client = self.client([f"127.0.0.1:{silent.getsockname()[1]}", address])
         with mock.patch.object(client._nodes, "_send", wraps=client._nodes._send) as send:
-            for _ in range(4):
-                client.score(score_pb2.ScoreRequest(), DEADLINE_S)
+            for listener in range(4):
+                build(client, listener)
         self.assertEqual(send.call_count, 4)
 
     def test_a_node_that_has_found_its_data_unnoticed_gets_calls_again(self) -> None:
         self.set_constant("andante.nodes.FORGET_CLUSTERS_EVERY_S", 0)
-        nodes = [self.node(Prepared([PLACED], cluster * 32)) for cluster in "baa"]
+        nodes = [self.node(Prepared([BUILT], cluster * 32)) for cluster in "baa"]
         client = self.client([address for address, _ in nodes])
         self.until_connected(client)
-        client.claim([b"quote"], deadline_s=DEADLINE_S)
+        call(client)
         _, returned = nodes[0]
         returned.cluster = "a" * 32
         until = time.monotonic() + DEADLINE_S
         while not returned.requests:
             self.assertLess(time.monotonic(), until, "the node gets no calls")
-            client.claim([b"quote"], deadline_s=DEADLINE_S)
+            call(client)
 
     def test_a_new_client_writes_only_to_the_cluster_of_most_addresses(self):
         # A node that answers later than this has no say in the choice.
@@ -201,7 +176,7 @@ class Retries(Blocking):
         self.assertEqual((counts[0], sum(counts)), (0, 3))
 
     def test_the_calls_follow_the_addresses_of_a_name(self):
-        nodes = [self.node(Prepared([score_pb2.ScoreResponse()])) for _ in range(3)]
+        nodes = [self.node(Prepared([BUILT])) for _ in range(3)]
         named = [address for address, _ in nodes[:2]]
 
         def until_calls_reach(expected):
@@ -209,7 +184,7 @@ class Retries(Blocking):
             while time.monotonic() < until:
                 before = [len(prepared.requests) for _, prepared in nodes]
                 for _ in range(6):
-                    client.score(score_pb2.ScoreRequest(), DEADLINE_S)
+                    call(client)
                 if [len(prepared.requests) > before[at] for at, (_, prepared) in enumerate(nodes)] == expected:
                     return
             self.fail(f"the calls do not reach the nodes {expected}")
@@ -224,8 +199,9 @@ class Retries(Blocking):
             client.close()
 
     def test_the_channel_of_a_name_with_several_addresses_is_closed_after_its_running_call(self):
+        self.allow_no_retry()
         named = []
-        addresses = [self.node(Prepared([LIFTED]))[0] for _ in range(2)]
+        addresses = [self.node(Prepared([BUILT]))[0] for _ in range(2)]
 
         def until_open(count):
             until = time.monotonic() + DEADLINE_S
@@ -236,14 +212,14 @@ class Retries(Blocking):
         def grow(request, context):
             named.extend(addresses)
             until_open(3)
-            return PLACED
+            return BUILT
 
         name, _ = self.node(Prepared([grow]))
         with mock.patch.multiple(channels, look_up=lambda name: list(named), LOOK_UP_EVERY_S=0.05):
             with mock.patch("andante.nodes.is_name", lambda address: True):
                 client = self.client([name])
-            # A claim is never repeated, so it would fail if its channel were closed too early.
-            self.assertEqual(client.claim([b"quote"], deadline_s=DEADLINE_S), list(PLACED.results))
+            # The call is not repeated, so it would fail if its channel were closed too early.
+            self.assertEqual(call(client), BUILT)
             until_open(2)
             client.close()
 
@@ -264,12 +240,12 @@ class Retries(Blocking):
 
         def note(request, context):
             seen.append([value for name, value in context.invocation_metadata() if name == "traceparent"])
-            return LIFTED
+            return BUILT
 
         client, _ = self.serve(LOST, note)
         with andante.header("traceparent", "outer"), andante.header("Traceparent", "inner"):
-            client.score(score_pb2.ScoreRequest(), DEADLINE_S)
-        client.score(score_pb2.ScoreRequest(), DEADLINE_S)
+            call(client)
+        call(client)
         self.assertEqual(seen, [["inner"], []])
         for name, value in [("Authorization", "x"), ("grpc-timeout", "1S"), ("a b", "x"), ("a", "x\n"), ("a", None)]:
             with self.assertRaisesRegex(ValueError, f"the header '{name}' is invalid"), andante.header(name, value):
@@ -280,7 +256,7 @@ class Retries(Blocking):
         for module in ("nodes", "retry"):
             self.set_constant(f"andante.{module}.LAST_SHARE", 0.99)
         with self.assertRaisesRegex(andante.UnavailableError, "refused"):
-            self.client([self.closed_port()]).claim([b"quote"], deadline_s=DEADLINE_S)
+            call(self.client([self.closed_port()]))
 
     def test_without_a_node_the_slate_has_no_promotion(self):
         slate = self.client([self.closed_port()]).build_slate({"a": 1, "b": 2}, 1, deadline_s=0.05, **WHO)
@@ -288,15 +264,16 @@ class Retries(Blocking):
         self.assertIsInstance(slate.error, andante.UnavailableError)
 
     def test_closing_the_client_fails_the_running_calls_and_later_ones(self):
+        self.allow_no_retry()
         arrived = threading.Event()
         client, _ = self.serve(lambda request, context: arrived.set() or until_cancelled(request, context))
         with ThreadPoolExecutor(1) as pool:
-            running = pool.submit(client.claim, [b"quote"], deadline_s=DEADLINE_S)
+            running = pool.submit(call, client)
             self.assertTrue(arrived.wait(DEADLINE_S))
             client.close()
             self.assertIsInstance(running.exception(), andante.UnknownFateError)
         with self.assertRaisesRegex(ValueError, "the client is closed"):
-            client.claim([b"quote"], deadline_s=DEADLINE_S)
+            call(client)
 
     def test_wrong_addresses_and_tokens_in_clear_are_told(self):
         for arguments, problem in [
@@ -330,14 +307,14 @@ class Retries(Blocking):
         def only_new(request, context):
             if dict(context.invocation_metadata())["authorization"] != "Bearer new":
                 context.abort(grpc.StatusCode.UNAUTHENTICATED, "revoked")
-            return LIFTED
+            return BUILT
 
         client, requests = self.client_with_tokens(["old", "old", "", "two words", "new\n"], only_new)
         for _ in range(3):
             with self.assertRaises(andante.AccessDeniedError):
-                client.score(score_pb2.ScoreRequest(), DEADLINE_S)
-        self.assertEqual(client.score(score_pb2.ScoreRequest(), DEADLINE_S), LIFTED)
-        self.assertEqual(requests, [score_pb2.ScoreRequest()] * 5)
+                call(client)
+        self.assertEqual(call(client), BUILT)
+        self.assertEqual(requests, [REQUEST] * 5)
 
     def test_a_stream_goes_on_with_the_successor_of_its_token(self):
         revoked = grpc.StatusCode.UNAUTHENTICATED

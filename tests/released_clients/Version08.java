@@ -1,4 +1,3 @@
-import andante.client.ClaimOptions;
 import andante.client.Client;
 import andante.client.Events;
 import andante.client.History;
@@ -8,8 +7,6 @@ import andante.client.PlacementIds;
 import andante.client.RankRequest;
 import andante.client.Ranking;
 import andante.client.Slate;
-import andante.v1.ClaimResult;
-import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import com.google.protobuf.ByteString;
@@ -33,7 +30,6 @@ final class Version08 {
             bill(client, buildSlate(client.withHeader("x-team", "radio")));
             keepAnOwnSlateAndAHistory(client);
             holdOut(client);
-            claimOffers(client);
             fail(client);
         }
         System.out.println("passed");
@@ -47,8 +43,6 @@ final class Version08 {
             client.buildSlate(request, 2, HoldOut.NONE),
             client.buildSlateAsync(request, 2, HoldOut.NONE),
             client.buildOwnSlate(request, 2, List.of(), HoldOut.NONE),
-            client.rank(request),
-            client.claimOffers(List.of()),
             client.report(List.of()),
             client.channel());
     }
@@ -94,17 +88,6 @@ final class Version08 {
         Slate slate = untilPlaced(() -> client.buildSlate(request("anna", "SE"), 2, new HoldOut(0.6), MINUTE));
         check(ids(slate.tracks()), List.of("hit", "other"));
         check(slate.heldOut().get(0).getTrackId(), "promoted");
-    }
-
-    private static void claimOffers(Client client) throws InterruptedException {
-        Supplier<List<ClaimResult>> attempt = () -> {
-            Ranking ranking = client.rank(request("cleo", "SE").slateLength(2), MINUTE);
-            check(ranking.protects("hit"), false);
-            List<Offer> offers = ranking.tracks().stream().flatMap(track -> track.offer().stream()).toList();
-            return client.claimOffers(offers, ClaimOptions.DEFAULT, MINUTE);
-        };
-        List<ClaimResult> results = until(attempt, claimed -> claimed.stream().anyMatch(ClaimResult::hasPlacement));
-        check(results.get(0).getPlacement().getTrackId(), "promoted");
     }
 
     private static void fail(Client client) {

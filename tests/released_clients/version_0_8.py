@@ -75,12 +75,6 @@ def hold_out(client: andante.Client) -> None:
     assert (slate.tracks, list(slate.held_out)) == (["hit", "other"], ["promoted"])
 
 
-def choose_with_a_rule(client: andante.Client) -> None:
-    options = {"listener_id": "cleo", "score_deadline_s": 60, "claim_deadline_s": 60, **WHERE}
-    slate = until_placed(lambda: client.promote(RELEVANCES, choose=lambda values: list(values)[:2], **options))
-    assert slate.tracks == ["hit", "promoted"]
-
-
 def bill_and_reverse(client: andante.Client, placement: Placement) -> None:
     played = andante.last_report(placement, stream_ms=187_000, new_listener=True)
     with andante.OutcomeBatcher(client) as outcomes:
@@ -164,7 +158,6 @@ with andante.Client(ADDRESS, token=lambda: "unused") as blocking:
     bill_and_reverse(blocking, build_slate(blocking))
     keep_an_own_slate_and_a_history(blocking)
     hold_out(blocking)
-    choose_with_a_rule(blocking)
     keep_an_account(blocking)
     manage(blocking)
     read_the_feed(blocking)

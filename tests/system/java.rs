@@ -106,7 +106,7 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     assert_eq!(succeed(&mut classes.program("Retries")).as_deref(), Ok("passed"));
     assert_eq!(succeed(&mut classes.program("BuiltSlates")).as_deref(), Ok("passed"));
     assert_eq!(succeed(&mut classes.program("Batches")).as_deref(), Ok("passed"));
-    assert_eq!(succeed(classes.program("Offers").arg(points)).as_deref(), Ok("passed"));
+    assert_eq!(succeed(classes.program("Placements").arg(points)).as_deref(), Ok("passed"));
 
     let released = repository("tests/released_clients/Version08.java");
     classes.compile(&STRICT, &[released]).expect("a program for the released client compiles");

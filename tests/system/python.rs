@@ -40,6 +40,7 @@ fn the_python_clients_work_against_mock_nodes() {
     let Some(python) = or_skip("the_python_clients_work_against_mock_nodes", install()) else { return };
     let modules = [
         "accounting",
+        "affinities",
         "batches",
         "built_slates",
         "callers",
@@ -48,9 +49,8 @@ fn the_python_clients_work_against_mock_nodes() {
         "opt_ins",
         "own_slates",
         "owners",
-        "promotion",
         "retries",
-        "slates",
+        "scored_slates",
         "tracks",
     ];
     let ran = succeed(&mut unittest(&python, &modules));

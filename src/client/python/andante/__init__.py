@@ -26,7 +26,7 @@ from andante.history import History
 from andante.hold_out import is_held_out
 from andante.outcomes import impression, last_report, not_used, placement_id, saved, status_name
 from andante.owner import Owner, Terms
-from andante.ranking import Ranking, Slate, apply_offers
+from andante.slate import Scores, Slate
 from andante.track_calls import TrackFields
 from andante.units import from_micros
 
@@ -51,8 +51,8 @@ __all__ = [
     "Owner",
     "Pacing",
     "Plays",
-    "Ranking",
     "RefusedError",
+    "Scores",
     "Slate",
     "StaleEtagError",
     "Terms",
@@ -61,7 +61,6 @@ __all__ = [
     "UnavailableError",
     "UnknownFateError",
     "UnsupportedError",
-    "apply_offers",
     "from_micros",
     "header",
     "impression",

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from operator import countOf
 from typing import Any, NamedTuple
 
-# The limits of a score request.
+# The limits of a slate's request.
 CANDIDATES_MAX = 500
 TRACK_ID_BYTES_MAX = 64
 RELEVANCE_MAX = 1_000_000.0
@@ -64,8 +64,11 @@ class Candidates:
             self.relevances = dict(zip(self.tracks, self.values, strict=True))
 
     def best(self, count: int) -> list[str]:
-        """Returns this number of the most relevant tracks, in the order of `best_first`."""
-        return list(best_first(self.relevances))[:count]
+        """Returns this number of the most relevant tracks. Equal ones keep their order, and NaN comes last."""
+        numbers = [track for track, value in self.relevances.items() if not math.isnan(value)]
+        others = [track for track, value in self.relevances.items() if math.isnan(value)]
+        numbers.sort(key=self.relevances.__getitem__, reverse=True)
+        return [*numbers, *others][:count]
 
     def sendable(self) -> Sendable:
         """Returns the 500 most relevant candidates, with a placeholder for each id that a node would refuse.
@@ -87,18 +90,6 @@ class Candidates:
                 sent.relevances[placeholder(position)] = relevance
                 sent.replaced[placeholder(position)] = track
         return sent
-
-
-def best_first(values: Mapping[str, float]) -> dict[str, float]:
-    """Sorts tracks from the highest value to the lowest. Equal values keep their order, and NaN comes last."""
-    numbers = [track for track, value in values.items() if not math.isnan(value)]
-    ranked = {track: values[track] for track in sorted(numbers, key=values.__getitem__, reverse=True)}
-    return ranked if len(ranked) == len(values) else ranked | dict(values)
-
-
-def clamped(relevance: float) -> float:
-    """Returns the nearest valid relevance. NaN counts as 0."""
-    return min(relevance, RELEVANCE_MAX) if relevance > 0 else 0.0
 
 
 def _are_ascii_track_ids(values: Collection[str]) -> bool:

@@ -14,12 +14,11 @@ from andante.feed_calls import FeedCalls
 from andante.forecast_calls import ForecastCalls
 from andante.nodes import Method, Nodes
 from andante.opt_in_calls import OptInCalls
+from andante.outcome_calls import OutcomeCalls
 from andante.owner_calls import OwnerCalls
 from andante.retry import Effect, repeat
-from andante.score_calls import ScoreCalls
 from andante.slate_calls import SlateCalls
 from andante.track_calls import TrackCalls
-from andante.v1.score_pb2 import ClaimRequest
 from andante.waiting import finish, iterate
 
 if TYPE_CHECKING:
@@ -87,13 +86,10 @@ class Client:
 
     build_slate = _blocking(SlateCalls.build_slate)
     build_own_slate = _blocking(SlateCalls.build_own_slate)
-    promote = _blocking(ScoreCalls.promote)
-    offers = _blocking(ScoreCalls.offers)
-    claim = _blocking(ScoreCalls.claim)
-    score = _blocking(ScoreCalls.score)
-    report = _blocking(ScoreCalls.report)
-    reverse = _blocking(ScoreCalls.reverse)
-    reverse_by_id = _blocking(ScoreCalls.reverse_by_id)
+    build_scored_slate = _blocking(SlateCalls.build_scored_slate)
+    report = _blocking(OutcomeCalls.report)
+    reverse = _blocking(OutcomeCalls.reverse)
+    reverse_by_id = _blocking(OutcomeCalls.reverse_by_id)
 
     create_campaign = _blocking(CampaignCalls.create_campaign)
     get_campaign = _blocking(CampaignCalls.get_campaign)
@@ -255,5 +251,5 @@ class AsyncClient(_Calls):
 
 
 async def _call(nodes: Nodes, method: Method, request: Any, deadline_s: float) -> Any:
-    effect = Effect.EACH_TIME if isinstance(request, ClaimRequest) else Effect.IDEMPOTENT
-    return await repeat(nodes, method, list(request) if isinstance(request, Iterable) else request, effect, deadline_s)
+    sent = list(request) if isinstance(request, Iterable) else request
+    return await repeat(nodes, method, sent, Effect.IDEMPOTENT, deadline_s)

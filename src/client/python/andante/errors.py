@@ -128,7 +128,7 @@ class UnavailableError(TransientError):
 class UnknownFateError(TransientError):
     """The call may or may not have been applied.
 
-    Repeat a change of a campaign with the same `request_id`. Do not repeat a claim, because that issues new tokens.
+    Repeat a change of a campaign with the same `request_id`.
     """
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from andante.candidates import are_track_ids, is_track_id
 from andante.outcomes import token_of
-from andante.ranking import Slate
+from andante.slate import Slate
 from andante.units import time_to_ms
 from andante.v1.score_pb2 import Placement, PromotionHistory
 

@@ -20,6 +20,11 @@ def is_held_out(listener_id: str, share: float, salt: str = "") -> bool:
     """
     if not 0 <= share < 1:
         raise ValueError(f"the hold-out share must be at least 0 and below 1, such as 0.1 for 10 %, but is {share}")
-    digest = hashlib.sha256(f"{salt}\0{listener_id}".encode()).digest()
-    point = (int.from_bytes(digest[:8], "big") >> (64 - POINT_BITS)) / (1 << POINT_BITS)
+    point = (listener_hash(listener_id, salt) >> (64 - POINT_BITS)) / (1 << POINT_BITS)
     return point < share
+
+
+def listener_hash(listener_id: str, salt: str) -> int:
+    """Returns the first eight bytes of the SHA-256 of the salt, a zero byte and the id, as a big-endian number."""
+    digest = hashlib.sha256(f"{salt}\0{listener_id}".encode()).digest()
+    return int.from_bytes(digest[:8], "big")

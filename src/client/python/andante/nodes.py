@@ -15,13 +15,14 @@ from weakref import WeakKeyDictionary
 
 import grpc
 
+from andante.affinity import Affinity
 from andante.errors import AccessDeniedError, RefusedError, classify
 from andante.headers import Metadata, added_headers
 from andante.home import CLUSTER, Home
 from andante.names import host_of, is_loopback, is_name, is_proxied
 from andante.waiting import Monitor
 
-# Picks a method from a channel, for example `lambda node: ScoreServiceStub(node).Score`.
+# Picks a method from a channel, for example `lambda node: SlateServiceStub(node).BuildSlate`.
 Method = Callable[[Any], Any]
 # An access token, or a function that returns the current one.
 Token = str | Callable[[], str] | None
@@ -46,8 +47,9 @@ FORKED = (
 class Nodes(ABC):
     """The nodes of one cluster. A subclass connects to them with gRPC's blocking or asyncio API.
 
-    Any node answers any call, so the client uses the nodes in turn. Each address has its own gRPC channel. Once a name
-    has several IP addresses, each of them gets a channel instead, unless a proxy resolves the name.
+    Any node answers any call, so the client uses the nodes in turn, except for the calls that have an `Affinity`. Each
+    address has its own gRPC channel. Once a name has several IP addresses, each of them gets a channel instead, unless
+    a proxy resolves the name.
 
     gRPC keeps the channels connected and checks the nodes' health. Nothing here waits for their states in the
     background, because a process cannot fork safely while one of its threads is inside gRPC.
@@ -66,8 +68,8 @@ class Nodes(ABC):
         self._names = [address for address in dict.fromkeys(addresses) if is_name(address)]
         # The channels of each address. Their keys are the address itself or its IP addresses.
         self._by_address = {address: {address: self._open(address, ca_pem, tls_name)} for address in addresses}
-        # The channels that get calls. The list is replaced, and never changed.
-        self.channels = [channels[address] for address, channels in self._by_address.items()]
+        # The channels that get calls, with their addresses. The dict is replaced, and never changed.
+        self.channels = self._channels_for_calls()
         self._unresolved = set(self._names)
         self._is_chosen = len(self.channels) == 1 and not self._names
         self._monitor = monitor
@@ -97,14 +99,20 @@ class Nodes(ABC):
                 await close()
 
     async def attempt(
-        self, method: Method, request: Any, timeout_s: float, *, may_be_held: bool = False, is_urgent: bool = False
+        self,
+        method: Method,
+        request: Any,
+        timeout_s: float,
+        *,
+        may_be_held: bool = False,
+        affinity: Affinity | None = None,
     ) -> Any:
         """Makes one attempt on the next node that is ready. Skips nodes that belong to another cluster.
 
         If the method streams its replies, the result is an asynchronous generator, and the timeout applies only to the
         first reply. If the method takes a stream, the request is a list. With `may_be_held`, `tell_holders` reaches the
-        node for as long as the attempt runs. Unless a listener waits, which `is_urgent` says, a new client first finds
-        out which cluster most of its nodes belong to.
+        node for as long as the attempt runs. Unless a listener waits, as for every call with an `affinity`, a new
+        client first finds out which cluster most of its nodes belong to.
 
         Raises:
             AndanteError: The attempt failed.
@@ -114,10 +122,10 @@ class Nodes(ABC):
         if self._warned_in != os.getpid():
             self._warned_in = os.getpid()
             logging.getLogger("andante").error(FORKED)
-        if not (self._is_chosen or is_urgent):
+        if not (self._is_chosen or affinity):
             await self._choose_cluster(min(timeout_s / 2, CHOOSE_WITHIN_S))
         while True:
-            node = await self._next((1 - LAST_SHARE) * (until - time.monotonic()))
+            node = await self._next((1 - LAST_SHARE) * (until - time.monotonic()), affinity)
             meant = self.home.cluster
             sent = self.metadata
             if may_be_held:
@@ -216,11 +224,11 @@ class Nodes(ABC):
             self._drop(channel)
             self.home.remove(channel)
 
-    def _channels_for_calls(self) -> list[Any]:
-        chosen: list[Any] = []
+    def _channels_for_calls(self) -> dict[Any, str]:
+        chosen: dict[Any, str] = {}
         for given, channels in self._by_address.items():
-            resolved = [channel for address, channel in channels.items() if address != given]
-            chosen.extend(resolved or channels.values())
+            resolved = {channel: address for address, channel in channels.items() if address != given}
+            chosen.update(resolved or {channels[given]: given})
         return chosen
 
     def _all_channels(self) -> list[Any]:
@@ -302,7 +310,7 @@ class Nodes(ABC):
         with self._monitor.lock:
             self._closed = True
 
-    async def _next(self, timeout_s: float) -> Any:
+    async def _next(self, timeout_s: float, affinity: Affinity | None) -> Any:
         """Returns the node for an attempt. The caller removes it from `_busy` afterwards."""
         until = time.monotonic() + timeout_s
         while True:
@@ -311,22 +319,22 @@ class Nodes(ABC):
                 usable = self._usable()
                 left_s = until - time.monotonic()
                 if usable or left_s <= 0:
-                    return self._take_turn(usable or set(filter(self._is_ready, self.channels)))
+                    choices = usable or list(filter(self._is_ready, self.channels)) or list(self.channels)
+                    node = self._choose(choices, affinity)
+                    self._busy.append(node)
+                    return node
             await self.sleep(min(left_s, READ_STATES_EVERY_S))
 
-    def _take_turn(self, usable: set[Any]) -> Any:
-        for _ in self.channels:
-            channel = self.channels[self._turn % len(self.channels)]
-            self._turn += 1
-            if channel in usable:
-                break
-        else:
-            channel = self.channels[0]
-        self._busy.append(channel)
+    def _choose(self, channels: list[Any], affinity: Affinity | None) -> Any:
+        if affinity:
+            by_address = {self.channels[channel]: channel for channel in channels}
+            return by_address[affinity.choose(by_address)]
+        channel = channels[self._turn % len(channels)]
+        self._turn += 1
         return channel
 
-    def _usable(self) -> set[Any]:
-        return {channel for channel in self.channels if self._is_ready(channel) and not self.home.lacks(channel)}
+    def _usable(self) -> list[Any]:
+        return [channel for channel in self.channels if self._is_ready(channel) and not self.home.lacks(channel)]
 
 
 def _to(cluster: str | None, metadata: Metadata) -> Metadata:

@@ -10,7 +10,7 @@ from typing import Any
 from andante.units import MILLISECOND
 from andante.v1 import outcome_pb2
 from andante.v1.outcome_pb2 import OutcomeEvent, OutcomeResult, ReversalResult
-from andante.v1.score_pb2 import ClaimResult, Placement
+from andante.v1.score_pb2 import Placement, RefusedOffer
 
 # The largest number of events that a node accepts in one report.
 EVENTS_MAX = 1_000
@@ -56,7 +56,7 @@ def not_used(placement: Placement | bytes) -> OutcomeEvent:
     return OutcomeEvent(token=token_of(placement), kind=outcome_pb2.OUTCOME_KIND_NOT_USED)
 
 
-def status_name(result: OutcomeResult | ClaimResult | ReversalResult) -> str:
+def status_name(result: OutcomeResult | RefusedOffer | ReversalResult) -> str:
     """Returns a result's status as text, such as `BILLED` or `NO_BUDGET`. A newer node's status is a number."""
     statuses: Any = result.DESCRIPTOR.fields_by_name["status"].enum_type
     value = statuses.values_by_number.get(result.status)

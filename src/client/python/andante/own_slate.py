@@ -1,4 +1,4 @@
-"""Turns a ranker's own slate into lists that a node accepts. Nothing here calls a node."""
+"""Turns a ranker's own slate and its proposal into requests that a node accepts. Nothing here calls a node."""
 
 from __future__ import annotations
 
@@ -10,21 +10,24 @@ import grpc
 
 from andante.candidates import CANDIDATES_MAX, RELEVANCE_MAX, Candidates, are_track_ids, is_track_id, placeholder
 from andante.errors import InvalidRequestError
-from andante.requests import Lists
+from andante.requests import Lists, Options
+from andante.slate import Scores
+from andante.v1.score_pb2 import BuildSlateRequest, GetScoresResponse
 
 
-def own_slate_lists(tracks: Sequence[str], pinned: Sequence[str], candidates: Candidates) -> tuple[Lists, list[str]]:
-    """Returns the candidates to send, and the pinned ones among them.
+def own_slate_request(
+    tracks: Sequence[str], pinned: Sequence[str], candidates: Candidates, options: Options
+) -> BuildSlateRequest:
+    """Returns the request for an own slate.
 
     The whole slate comes first, with a pinned placeholder for each invalid id and each repeat. The most relevant of the
     further candidates that can be promoted fill the rest.
 
     Raises:
-        InvalidRequestError: The slate is too long.
+        InvalidRequestError: The slate is too long, or an option cannot be sent.
     """
     if len(tracks) > CANDIDATES_MAX:
-        problem = f"an own slate may have at most {CANDIDATES_MAX} tracks, but has {len(tracks)}"
-        raise InvalidRequestError(grpc.StatusCode.INVALID_ARGUMENT, problem)
+        raise _invalid(f"an own slate may have at most {CANDIDATES_MAX} tracks, but has {len(tracks)}")
     relevances = candidates.relevances
     sent: dict[str, float] = {}
     pins = [track for track in pinned if is_track_id(track)]
@@ -39,7 +42,48 @@ def own_slate_lists(tracks: Sequence[str], pinned: Sequence[str], candidates: Ca
             pins.append(track)
 
     further = _further(candidates, sent)
-    return Lists([*sent, *further], [*sent.values(), *further.values()]), list(dict.fromkeys(pins))
+    request = options.request(Lists([*sent, *further], [*sent.values(), *further.values()]), len(tracks))
+    request.own_slate = True
+    request.pinned_track_ids.extend(dict.fromkeys(pins))
+    return request
+
+
+def read_scores(own: Sequence[str], request: BuildSlateRequest, reply: GetScoresResponse) -> Scores:
+    """Returns the scores of a reply by track."""
+    scores = {track: score for track, score in zip(request.track_ids, reply.scores, strict=False) if score > 0}
+    marked = set(reply.protected_candidates)
+    pins = set(request.pinned_track_ids)
+    protected = []
+    for position, track in enumerate(own):
+        if position in marked or request.track_ids[position] in pins:
+            protected.append(track)
+    return Scores(scores, protected)
+
+
+def proposal_positions(own: Sequence[str], request: BuildSlateRequest, proposal: Sequence[str]) -> list[int]:
+    """Returns the position of each proposed track among the candidates of the request.
+
+    Raises:
+        InvalidRequestError: The proposal cannot be sent.
+    """
+    if len(proposal) != len(own):
+        raise _invalid(f"the proposal has {len(proposal)} tracks, but the own slate has {len(own)}")
+    # An invalid or repeated track of the own slate was sent as a placeholder, but the proposal has its own id.
+    unused: dict[str, list[int]] = {}
+    for position, track in enumerate([*own, *request.track_ids[len(own) :]]):
+        unused.setdefault(track, []).append(position)
+    positions = []
+    for track in proposal:
+        if track not in unused:
+            raise _invalid(f"the proposal has the track {track!r}, which is not among the candidates that were sent")
+        if not unused[track]:
+            raise _invalid(f"the proposal repeats the track {track!r}")
+        positions.append(unused[track].pop(0))
+    return positions
+
+
+def _invalid(problem: str) -> InvalidRequestError:
+    return InvalidRequestError(grpc.StatusCode.INVALID_ARGUMENT, problem)
 
 
 def _further(candidates: Candidates, slate: Collection[str]) -> dict[str, float]:

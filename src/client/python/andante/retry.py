@@ -1,4 +1,4 @@
-"""Repeats a call within its deadline, as far as that is safe."""
+"""Repeats a call within its deadline."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ import time
 from enum import Enum, auto
 from typing import Any
 
+from andante.affinity import Affinity
 from andante.errors import TransientError, UnavailableError, UnknownFateError
 from andante.nodes import LAST_SHARE, Method, Nodes
 
 # The pause between attempts starts at the first value and doubles up to the second. Jitter adds up to 100 %.
 FIRST_PAUSE_S = 0.01
 LONGEST_PAUSE_S = 0.5
-# One attempt of a repeatable call gets this share of the remaining time, which leaves time to try another node.
+# One attempt gets this share of the remaining time, which leaves time to try another node.
 # It gets at least SHORTEST_TRY_S, so that a reply that is merely slow can still arrive.
 SHARE_OF_A_TRY = 0.5
 SHORTEST_TRY_S = 0.1
 
 
 class Effect(Enum):
-    """What a call changes, which decides whether it may be repeated after a lost reply."""
+    """What a call changes, which decides what a lost reply means for the caller."""
 
     NONE = auto()
     IDEMPOTENT = auto()
-    EACH_TIME = auto()
 
 
 class Deadline:
@@ -44,7 +44,7 @@ class Deadline:
         return max(0.0, self._until - time.monotonic())
 
     def share_s(self) -> float:
-        """Returns the timeout for one attempt of a repeatable call, in seconds."""
+        """Returns the timeout for one attempt, in seconds."""
         return min(self.left_s(), max(SHORTEST_TRY_S, SHARE_OF_A_TRY * self.left_s()))
 
     async def pause(self, asked_s: float = 0.0) -> bool:
@@ -61,19 +61,19 @@ class Deadline:
 
 
 async def repeat(
-    nodes: Nodes, method: Method, request: Any, effect: Effect, deadline_s: float, *, is_urgent: bool = False
+    nodes: Nodes, method: Method, request: Any, effect: Effect, deadline_s: float, *, affinity: Affinity | None = None
 ) -> Any:
-    """Makes attempts until one is answered, the deadline has passed, or another attempt would not be safe."""
+    """Makes attempts until one is answered or the deadline has passed."""
     deadline = Deadline(nodes, deadline_s)
-    once = effect is Effect.EACH_TIME
     maybe_applied = False
     while True:
-        timeout_s = deadline.left_s() if once else deadline.share_s()
         try:
-            return await nodes.attempt(method, request, timeout_s, is_urgent=is_urgent)
+            return await nodes.attempt(method, request, deadline.share_s(), affinity=affinity)
         except TransientError as error:
             maybe_applied |= isinstance(error, UnknownFateError) and effect is not Effect.NONE
-            if (once and maybe_applied) or not await deadline.pause(error.retry_after_s):
+            if affinity:
+                affinity.record_failure()
+            if not await deadline.pause(error.retry_after_s):
                 raise final(error, maybe_applied) from None
 
 

@@ -23,12 +23,14 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * Keeps one connection to each node, and uses the healthy ones in turn. Unlike gRPC's round robin, it lets a call name its
- * node, so the health checks need no connections of their own.
+ * node, so the health checks need no connections of their own. A call with an {@link Affinity} goes to its listener's node.
  */
 final class Balancer extends LoadBalancer {
     static final String POLICY = "andante_round_robin";
     /** The nodes that get ordinary calls. The list is empty until the client knows its cluster. */
     static final Attributes.Key<List<InetSocketAddress>> USABLE = Attributes.Key.create("andante-usable");
+    /** A node's {@code host:port} in the form that all clients hash for an {@link Affinity}. */
+    static final Attributes.Key<String> ADDRESS = Attributes.Key.create("andante-address");
     /** The node that must get a call, whether or not it is usable. */
     static final CallOptions.Key<SocketAddress> NODE = CallOptions.Key.create("andante-node");
 
@@ -36,6 +38,7 @@ final class Balancer extends LoadBalancer {
     private final Map<SocketAddress, Subchannel> connections = new HashMap<>();
     /** What happens to a call for each node now. It is sent, waits for the connection, or fails. */
     private final Map<SocketAddress, PickResult> picks = new HashMap<>();
+    private final Map<SocketAddress, String> addresses = new HashMap<>();
     private final AtomicInteger turn = new AtomicInteger(ThreadLocalRandom.current().nextInt());
     private List<InetSocketAddress> usable = List.of();
     /** What happens to an ordinary call while no node is usable. */
@@ -70,6 +73,10 @@ final class Balancer extends LoadBalancer {
             if (!connections.containsKey(node)) {
                 connect(node);
             }
+        }
+        addresses.clear();
+        for (EquivalentAddressGroup group : resolved.getAddresses()) {
+            addresses.put(group.getAddresses().get(0), group.getAttributes().get(ADDRESS));
         }
         usable = resolved.getAttributes().get(USABLE);
         publish();
@@ -133,12 +140,22 @@ final class Balancer extends LoadBalancer {
 
     private SubchannelPicker picker(List<PickResult> ordinary) {
         Map<SocketAddress, PickResult> byNode = Map.copyOf(picks);
+        Map<String, PickResult> readyByAddress = new HashMap<>();
+        for (InetSocketAddress node : usable) {
+            if (picks.get(node).getSubchannel() != null) {
+                readyByAddress.put(addresses.get(node), picks.get(node));
+            }
+        }
         return new SubchannelPicker() {
             @Override
             public PickResult pickSubchannel(PickSubchannelArgs call) {
                 SocketAddress node = call.getCallOptions().getOption(NODE);
                 if (node != null) {
                     return byNode.getOrDefault(node, PickResult.withNoResult());
+                }
+                Affinity affinity = call.getCallOptions().getOption(Affinity.KEY);
+                if (affinity != null && !readyByAddress.isEmpty()) {
+                    return readyByAddress.get(affinity.choose(readyByAddress.keySet()));
                 }
                 return ordinary.get(Math.floorMod(turn.getAndIncrement(), ordinary.size()));
             }

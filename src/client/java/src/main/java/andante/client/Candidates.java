@@ -1,12 +1,9 @@
 package andante.client;
 
-import andante.v1.ScoreRequest;
+import andante.v1.BuildSlateRequest;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
-import java.util.HashSet;
-import java.util.List;
 import java.util.Map;
-import java.util.Set;
 
 /** Turns any candidates into a list that a node accepts. */
 final class Candidates {
@@ -22,7 +19,7 @@ final class Candidates {
      * @param request the request, which may have placeholders
      * @param replaced the invalid id that each placeholder stands for
      */
-    record Sendable(ScoreRequest request, Map<String, String> replaced) {}
+    record Sendable(BuildSlateRequest.Builder request, Map<String, String> replaced) {}
 
     private Candidates() {}
 
@@ -36,36 +33,27 @@ final class Candidates {
         return "(faulty candidate " + position + ")";
     }
 
-    /** Ranks the candidates of a request by their relevance alone. */
-    static Ranking ranked(ScoreRequest request) {
-        return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of());
-    }
-
     /**
      * Keeps the 500 most relevant candidates, with a placeholder for each id that a node would refuse. The placeholder
      * keeps the candidate's rank, so that the node finds the same slate as the ranker.
      */
-    static Sendable sendable(ScoreRequest request) {
-        ScoreRequest.Builder sent = request.toBuilder().clearSkippedTrackIds();
+    static Sendable sendable(BuildSlateRequest request) {
+        BuildSlateRequest.Builder sent = request.toBuilder();
         if (request.getTrackIdsCount() > MAX) {
             sent.clearTrackIds().clearRelevances();
-            for (Ranking.Track track : ranked(request).best(MAX)) {
+            for (Ranking.Track track : Ranking.best(request, MAX)) {
                 sent.addTrackIds(track.trackId()).addRelevances(track.relevance());
             }
         }
-        Set<String> skipped = new HashSet<>(request.getSkippedTrackIdsList());
         Map<String, String> replaced = new HashMap<>();
         for (int i = 0; i < sent.getTrackIdsCount(); i++) {
             String trackId = sent.getTrackIds(i);
             if (!isTrackId(trackId)) {
                 sent.setTrackIds(i, placeholder(i));
                 replaced.put(placeholder(i), trackId);
-            } else if (skipped.remove(trackId)) {
-                sent.addSkippedTrackIds(trackId);
             }
         }
-        sent.setSlateLength(Math.min(request.getSlateLength(), MAX));
         sent.setOrganicDepth(Math.min(request.getOrganicDepth(), MAX));
-        return new Sendable(sent.build(), replaced);
+        return new Sendable(sent, replaced);
     }
 }

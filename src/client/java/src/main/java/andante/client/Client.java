@@ -1,11 +1,7 @@
 package andante.client;
 
 import andante.v1.BuildSlateResponse;
-import andante.v1.ClaimRequest;
-import andante.v1.ClaimResponse;
-import andante.v1.ClaimResult;
 import andante.v1.GetServerInfoRequest;
-import andante.v1.Offer;
 import andante.v1.OutcomeEvent;
 import andante.v1.OutcomeResult;
 import andante.v1.OutcomeServiceGrpc;
@@ -13,9 +9,6 @@ import andante.v1.Placement;
 import andante.v1.ReportRequest;
 import andante.v1.ReversalResult;
 import andante.v1.ReverseRequest;
-import andante.v1.ScoreRequest;
-import andante.v1.ScoreResponse;
-import andante.v1.ScoreServiceGrpc;
 import andante.v1.ServerServiceGrpc;
 import andante.v1.SlateTrack;
 import com.google.protobuf.ByteString;
@@ -59,12 +52,11 @@ import java.util.stream.IntStream;
  * A thread-safe client for one cluster.
  *
  * <p>Any node answers any call. The client has one channel, which uses the nodes in turn and skips unreachable ones.
+ * The calls for one listener's slates all go to the same node.
  */
 public final class Client implements AutoCloseable {
-    /** The default deadline of a score request. A later reply would keep the listener waiting. */
-    public static final Duration SCORE_DEADLINE = Duration.ofMillis(250);
-    /** The default deadline of a claim. It is longer, because a node may wait for a campaign's next allowance. */
-    public static final Duration CLAIM_DEADLINE = Duration.ofSeconds(1);
+    /** The default deadline of a slate. A node may have to wait for a campaign's first allowance. */
+    public static final Duration SLATE_DEADLINE = Duration.ofSeconds(1);
     /** The default deadline of a report or a reversal. It covers all attempts together. */
     public static final Duration REPORT_DEADLINE = Duration.ofSeconds(5);
 
@@ -170,7 +162,7 @@ public final class Client implements AutoCloseable {
         batchers = shared.batchers;
     }
 
-    /** Makes a first call, because in a new process that takes longer than the deadline of a score request. */
+    /** Makes a first call, because in a new process that takes longer than a listener should wait. */
     private void warmUp() {
         try {
             var unused = ServerServiceGrpc.newBlockingStub(channel)
@@ -243,9 +235,9 @@ public final class Client implements AutoCloseable {
         return new Client(this, new Header(name, value));
     }
 
-    /** Calls {@link #buildSlate(RankRequest, int, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
+    /** Calls {@link #buildSlate(RankRequest, int, HoldOut, Duration)} with {@link #SLATE_DEADLINE}. */
     public Slate buildSlate(RankRequest request, int size, HoldOut holdOut) {
-        return buildSlate(request, size, holdOut, CLAIM_DEADLINE);
+        return buildSlate(request, size, holdOut, SLATE_DEADLINE);
     }
 
     /**
@@ -253,25 +245,25 @@ public final class Client implements AutoCloseable {
      * no promotion, and {@link Slate#error()} says why. While the cluster is down, calls return at once.
      * Pass {@link HoldOut#NONE} to hold out nobody.
      *
-     * <p>A relevance above 1,000,000 keeps its track at the top of the slate. A request with a cutoff is refused.
+     * <p>A relevance above 1,000,000 keeps its track at the top of the slate.
      */
     public Slate buildSlate(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
-        return new SlateCall(this, new SortedSlate(request.toScoreRequest(), size), holdOut, deadline).run();
+        return new SlateCall(this, new SortedSlate(request.toMessage(), size), holdOut).run(deadline);
     }
 
-    /** Calls {@link #buildSlateAsync(RankRequest, int, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
+    /** Calls {@link #buildSlateAsync(RankRequest, int, HoldOut, Duration)} with {@link #SLATE_DEADLINE}. */
     public CompletableFuture<Slate> buildSlateAsync(RankRequest request, int size, HoldOut holdOut) {
-        return buildSlateAsync(request, size, holdOut, CLAIM_DEADLINE);
+        return buildSlateAsync(request, size, holdOut, SLATE_DEADLINE);
     }
 
     /** Like {@link #buildSlate(RankRequest, int, HoldOut, Duration)}, but does not block. */
     public CompletableFuture<Slate> buildSlateAsync(RankRequest request, int size, HoldOut holdOut, Duration deadline) {
-        return new SlateCall(this, new SortedSlate(request.toScoreRequest(), size), holdOut, deadline).start();
+        return new SlateCall(this, new SortedSlate(request.toMessage(), size), holdOut).start(deadline);
     }
 
-    /** Calls {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut, Duration)} with {@link #CLAIM_DEADLINE}. */
+    /** Calls {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut, Duration)} with {@link #SLATE_DEADLINE}. */
     public Slate buildOwnSlate(RankRequest request, int size, Collection<String> pinned, HoldOut holdOut) {
-        return buildOwnSlate(request, size, pinned, holdOut, CLAIM_DEADLINE);
+        return buildOwnSlate(request, size, pinned, holdOut, SLATE_DEADLINE);
     }
 
     /**
@@ -279,105 +271,51 @@ public final class Client implements AutoCloseable {
      * is one of the further candidates, and takes the position of the least relevant track. No other track moves. The
      * {@code pinned} tracks of the slate are never displaced, and neither is one with an invalid id or relevance.
      *
-     * <p>If the call fails, you get your slate unchanged, and {@link Slate#error()} says why. The request's cutoff is
-     * not used.
+     * <p>If the call fails, you get your slate unchanged, and {@link Slate#error()} says why.
      */
     public Slate buildOwnSlate(
             RankRequest request, int size, Collection<String> pinned, HoldOut holdOut, Duration deadline) {
-        return new SlateCall(this, new OwnSlate(request.toScoreRequest(), size, pinned), holdOut, deadline).run();
+        return new SlateCall(this, new OwnSlate(request.toMessage(), size, pinned), holdOut).run(deadline);
     }
 
     /** Like {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut)}, but does not block. */
     public CompletableFuture<Slate> buildOwnSlateAsync(
             RankRequest request, int size, Collection<String> pinned, HoldOut holdOut) {
-        return buildOwnSlateAsync(request, size, pinned, holdOut, CLAIM_DEADLINE);
+        return buildOwnSlateAsync(request, size, pinned, holdOut, SLATE_DEADLINE);
     }
 
     /** Like {@link #buildOwnSlate(RankRequest, int, Collection, HoldOut, Duration)}, but does not block. */
     public CompletableFuture<Slate> buildOwnSlateAsync(
             RankRequest request, int size, Collection<String> pinned, HoldOut holdOut, Duration deadline) {
-        return new SlateCall(this, new OwnSlate(request.toScoreRequest(), size, pinned), holdOut, deadline).start();
+        return new SlateCall(this, new OwnSlate(request.toMessage(), size, pinned), holdOut).start(deadline);
     }
 
-    /** Calls {@link #rank(RankRequest, Duration)} with {@link #SCORE_DEADLINE}. */
-    public Ranking rank(RankRequest request) {
-        return rank(request, SCORE_DEADLINE);
+    /** Calls {@link #buildScoredSlate(RankRequest, Function, Collection, HoldOut, Duration)} with {@link #SLATE_DEADLINE}. */
+    public Slate buildScoredSlate(
+            RankRequest request, Function<Scores, List<String>> rank, Collection<String> pinned, HoldOut holdOut) {
+        return buildScoredSlate(request, rank, pinned, holdOut, SLATE_DEADLINE);
     }
 
     /**
-     * Requests offers and ranks the candidates by relevance × (1 + score). This reserves nothing, so it is safe to
-     * repeat. Claim the offers that you use with {@link #claimOffers(List)}. The request needs a
-     * {@link RankRequest#slateLength(int)}. Without candidates, it makes no call.
+     * Lets your own model build the slate with promotion scores. Only the tracks that the scores add can bill.
      *
-     * @throws StatusRuntimeException if no node answers in time, or the request is refused. You can still serve
-     *     {@link RankRequest#withoutOffers()}.
-     */
-    public Ranking rank(RankRequest request, Duration deadline) {
-        ScoreRequest given = request.toScoreRequest();
-        if (given.getTrackIdsCount() == 0) {
-            return request.withoutOffers();
-        }
-        ScoreResponse reply = score(Candidates.sendable(given).request(), deadline);
-        return Ranking.of(given.getTrackIdsList(), given.getRelevancesList(), reply.getOffersList());
-    }
-
-    /** Calls {@link #claimOffers(List, ClaimOptions)} for an ordinary claim. */
-    public List<ClaimResult> claimOffers(List<Offer> offers) {
-        return claimOffers(offers, ClaimOptions.DEFAULT);
-    }
-
-    /** Calls {@link #claimOffers(List, ClaimOptions, Duration)} with {@link #CLAIM_DEADLINE}. */
-    public List<ClaimResult> claimOffers(List<Offer> offers, ClaimOptions options) {
-        return claimOffers(offers, options, CLAIM_DEADLINE);
-    }
-
-    /**
-     * Claims up to 500 offers, and returns one result for each. Without offers, it makes no call. Pass the results to
-     * {@link Ranking#withClaims(List)}.
+     * <p>{@code rank} first gets empty scores and returns your own slate. If a candidate has a score, it runs again and
+     * returns the proposal, which must be as long and may add only candidates. If a call fails or the proposal is
+     * invalid, you get your own slate, and {@link Slate#error()} says why.
      *
-     * @throws StatusRuntimeException as described for {@link #claim(ClaimRequest, Duration)}
+     * @param request the candidates in any order, with your model's final relevances without the scores
+     * @param rank returns the ids of the tracks to play. Both runs must make the same random choices. Its exceptions
+     *     propagate.
+     * @param pinned the tracks of your own slate that must stay
+     * @param deadline the time for both calls together. The time in {@code rank} does not count.
      */
-    public List<ClaimResult> claimOffers(List<Offer> offers, ClaimOptions options, Duration deadline) {
-        return claimAny(options.request(offers), deadline);
-    }
-
-    /**
-     * Like {@link #claimOffers(List, ClaimOptions, Duration)}, for the offers of a request that had this history. It
-     * replaces the options' number of recent promotions.
-     */
-    public List<ClaimResult> claimOffers(List<Offer> offers, History history, ClaimOptions options, Duration deadline) {
-        ClaimRequest.Builder request = options.withPromotedRecently(history.promotedRecently()).request(offers);
-        return claimAny(request.setHistory(history.toMessage()), deadline);
-    }
-
-    /** Makes no call for a request without quotes. */
-    private List<ClaimResult> claimAny(ClaimRequest.Builder request, Duration deadline) {
-        return request.getQuotesCount() == 0 ? List.of() : claim(request.build(), deadline).getResultsList();
-    }
-
-    /** Calls {@link #score(ScoreRequest, Duration)} with {@link #SCORE_DEADLINE}. */
-    public ScoreResponse score(ScoreRequest request) {
-        return score(request, SCORE_DEADLINE);
-    }
-
-    /**
-     * Sends a request for offers that you have built yourself. It needs {@code offers} and a slate length.
-     *
-     * @throws StatusRuntimeException if no node answers in time, or the request is refused
-     */
-    public ScoreResponse score(ScoreRequest request, Duration deadline) {
-        Time left = new Time(deadline);
-        while (true) {
-            try {
-                ScoreResponse reply = scoreStub(left).score(request);
-                logInvalidCandidates(reply.getInvalidCandidates());
-                return reply;
-            } catch (StatusRuntimeException e) {
-                if (!REPEATED.contains(e.getStatus().getCode()) || !left.pause()) {
-                    throw explained(e);
-                }
-            }
-        }
+    public Slate buildScoredSlate(
+            RankRequest request,
+            Function<Scores, List<String>> rank,
+            Collection<String> pinned,
+            HoldOut holdOut,
+            Duration deadline) {
+        return new ScoredSlate(request.toMessage(), rank).build(this, pinned, holdOut, deadline);
     }
 
     /** Logs the first reply that has invalid candidates, because the call itself succeeds. */
@@ -385,31 +323,6 @@ public final class Client implements AutoCloseable {
         if (count > 0 && !hasLoggedInvalidCandidates.getAndSet(true)) {
             String problem = " candidates cannot be promoted, because their relevances are negative or not a number.";
             System.getLogger("andante").log(System.Logger.Level.WARNING, count + problem + " This is logged only once");
-        }
-    }
-
-    /** Calls {@link #claim(ClaimRequest, Duration)} with {@link #CLAIM_DEADLINE}. */
-    public ClaimResponse claim(ClaimRequest request) {
-        return claim(request, CLAIM_DEADLINE);
-    }
-
-    /**
-     * Exchanges quotes for placements, and returns one result for each quote. Check every result, because single quotes
-     * can be refused. The client never repeats a claim that a node may have carried out.
-     *
-     * @throws StatusRuntimeException if the reply is lost or late, or the request is refused. Rank the tracks without
-     *     their lifts then. The tokens of a lost reply never bill, but their money stays reserved until they expire.
-     */
-    public ClaimResponse claim(ClaimRequest request, Duration deadline) {
-        Time left = new Time(deadline);
-        while (true) {
-            try {
-                return scoreStub(left).claim(request);
-            } catch (StatusRuntimeException e) {
-                if (!Refusals.wasNotStarted(e) || !left.pause()) {
-                    throw explained(e);
-                }
-            }
         }
     }
 
@@ -538,11 +451,6 @@ public final class Client implements AutoCloseable {
 
     boolean isClosed() {
         return connections.isShutdown();
-    }
-
-    /** The stub waits for a ready node instead of failing, so a request that was never sent does not count as lost. */
-    private ScoreServiceGrpc.ScoreServiceBlockingStub scoreStub(Time left) {
-        return ScoreServiceGrpc.newBlockingStub(channel).withWaitForReady().withDeadline(left.until);
     }
 
     private <I, R> List<R> callItemized(Itemized<I, R> call, List<I> items, Duration deadline) {

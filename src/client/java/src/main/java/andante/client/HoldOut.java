@@ -4,7 +4,6 @@ import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
-import java.time.Duration;
 import java.util.Objects;
 
 /**
@@ -44,17 +43,16 @@ public record HoldOut(double share, String salt) {
         return share > 0 && point(listenerId) < share;
     }
 
-    /** Returns the options for every claim of this listener. With a share above 0, both groups count for lift. */
-    public ClaimOptions claimOptions(String listenerId) {
-        return new ClaimOptions(contains(listenerId), Duration.ZERO, 0, share > 0, 0, share);
-    }
-
     /** Maps a listener to a number from 0 up to 1. */
     private double point(String listenerId) {
+        return (double) (hash(listenerId, salt) >>> (Long.SIZE - POINT_BITS)) / (1L << POINT_BITS);
+    }
+
+    /** Returns the first eight bytes of the SHA-256 of the salt, a zero byte and the id, as an unsigned number. */
+    static long hash(String listenerId, String salt) {
         byte[] text = (salt + '\0' + listenerId).getBytes(StandardCharsets.UTF_8);
         try {
-            long first = ByteBuffer.wrap(MessageDigest.getInstance("SHA-256").digest(text)).getLong();
-            return (double) (first >>> (Long.SIZE - POINT_BITS)) / (1L << POINT_BITS);
+            return ByteBuffer.wrap(MessageDigest.getInstance("SHA-256").digest(text)).getLong();
         } catch (NoSuchAlgorithmException e) {
             throw new IllegalStateException("every Java platform must have SHA-256", e);
         }

@@ -34,11 +34,6 @@ final class Home implements ClientInterceptor {
     /** The cluster that calls are meant for. It is null until a node has replied. */
     private volatile String cluster;
 
-    /** Marks the error of a call that reached a node of another cluster. That node did nothing. */
-    static final class OtherCluster extends Exception {
-        private static final long serialVersionUID = 1;
-    }
-
     /** Adopts the cluster that most nodes name, before the first call. */
     synchronized void choose(Map<? extends SocketAddress, String> named) {
         first.putAll(named);
@@ -87,10 +82,8 @@ final class Home implements ClientInterceptor {
                     /** An error reply has no separate headers, so the cluster's id is in the trailers. */
                     @Override
                     public void onClose(Status status, Metadata trailers) {
-                        String named = trailers.get(CLUSTER);
-                        learn(named, node());
-                        boolean isOther = meant != null && named != null && !named.equals(meant);
-                        super.onClose(isOther ? status.withCause(new OtherCluster()) : status, trailers);
+                        learn(trailers.get(CLUSTER), node());
+                        super.onClose(status, trailers);
                     }
                 }, headers);
             }

@@ -1,5 +1,6 @@
 package andante.client;
 
+import com.google.common.net.InetAddresses;
 import io.grpc.Attributes;
 import io.grpc.EquivalentAddressGroup;
 import io.grpc.NameResolver;
@@ -12,6 +13,7 @@ import java.net.URLEncoder;
 import java.net.UnknownHostException;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
@@ -120,12 +122,18 @@ final class Nodes extends NameResolverProvider {
 
         private void resolve() {
             List<InetSocketAddress> found = new ArrayList<>();
+            Map<InetSocketAddress, String> texts = new HashMap<>();
             UnknownHostException unknown = null;
             for (String address : addresses) {
                 String host = address.substring(0, address.lastIndexOf(':'));
                 try {
-                    for (InetAddress ip : InetAddress.getAllByName(host)) {
-                        found.add(new InetSocketAddress(ip, port(address)));
+                    InetAddress[] ips = InetAddress.getAllByName(host);
+                    // As in the other clients, only a name of several nodes is replaced by their IP addresses.
+                    boolean isOneNode = ips.length == 1 || host.equals("localhost");
+                    for (InetAddress ip : ips) {
+                        InetSocketAddress node = new InetSocketAddress(ip, port(address));
+                        found.add(node);
+                        texts.put(node, isOneNode ? address : InetAddresses.toUriString(ip) + ":" + port(address));
                     }
                 } catch (UnknownHostException e) {
                     // One unknown name is not an error, because any other node can answer.
@@ -136,22 +144,22 @@ final class Nodes extends NameResolverProvider {
                 String text = "could not resolve any of these addresses: " + String.join(", ", addresses);
                 listener.onError(Status.UNAVAILABLE.withDescription(text).withCause(unknown));
             } else {
-                publishUsable(found);
+                publishUsable(found, texts);
             }
             resolving.set(false);
         }
 
-        private void publishUsable(List<InetSocketAddress> found) {
+        private void publishUsable(List<InetSocketAddress> found, Map<InetSocketAddress, String> texts) {
             // The lock keeps an older list from overtaking a newer one.
             synchronized (health) {
-                health.watch(found, () -> publish(found, health.usable()), this::refresh);
+                health.watch(found, () -> publish(found, texts, health.usable()), this::refresh);
                 if (!health.isChosen() && !found.equals(published)) {
                     // The checks need their connections to find out which cluster most nodes belong to.
-                    publish(found, List.of());
+                    publish(found, texts, List.of());
                 }
                 try {
                     if (health.chooseCluster()) {
-                        publish(found, health.usable());
+                        publish(found, texts, health.usable());
                     } else {
                         listener.onError(Status.UNAVAILABLE.withDescription("the addresses belong to different clusters, "
                             + "and neither has most of them. `andante cluster status` shows which is which"));
@@ -162,10 +170,15 @@ final class Nodes extends NameResolverProvider {
             }
         }
 
-        private void publish(List<InetSocketAddress> nodes, List<InetSocketAddress> usable) {
+        private void publish(
+                List<InetSocketAddress> nodes, Map<InetSocketAddress, String> texts, List<InetSocketAddress> usable) {
             published = nodes;
-            Attributes attributes = Attributes.newBuilder().set(Balancer.USABLE, usable).build();
-            listener.onAddresses(nodes.stream().map(EquivalentAddressGroup::new).toList(), attributes);
+            List<EquivalentAddressGroup> groups = new ArrayList<>();
+            for (InetSocketAddress node : nodes) {
+                Attributes address = Attributes.newBuilder().set(Balancer.ADDRESS, texts.get(node)).build();
+                groups.add(new EquivalentAddressGroup(node, address));
+            }
+            listener.onAddresses(groups, Attributes.newBuilder().set(Balancer.USABLE, usable).build());
         }
     }
 }

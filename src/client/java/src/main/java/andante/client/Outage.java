@@ -22,6 +22,8 @@ import java.util.concurrent.atomic.AtomicReference;
 final class Outage {
     /** The pause between two rounds of probes. It bounds the load on a cluster that is recovering. */
     private static final long PROBE_PAUSE_MS = 250;
+    /** A call with a shorter deadline may fail on a healthy cluster. */
+    private static final Duration ORDINARY_DEADLINE = Duration.ofMillis(250);
     /** No valid request is larger. */
     private static final int ORDINARY_BYTES_MAX = 128 << 10;
 
@@ -70,7 +72,7 @@ final class Outage {
         }
         boolean isSmall = request.getSerializedSize() <= ORDINARY_BYTES_MAX;
         if (!isProbing) {
-            Duration probeDeadline = Collections.max(List.of(deadline, Client.CLAIM_DEADLINE));
+            Duration probeDeadline = Collections.max(List.of(deadline, Client.SLATE_DEADLINE));
             // The surface or the market may be what makes a request huge.
             BuildSlateRequest slate = isSmall ? probe(request.getSurface(), request.getMarket()) : probe("probe", "ZZ");
             Thread thread = new Thread(() -> probeUntilAnswered(slate, probeDeadline), "andante-probe");
@@ -78,7 +80,7 @@ final class Outage {
             thread.start();
             isProbing = true;
         }
-        boolean hadTime = deadline.compareTo(Client.SCORE_DEADLINE) >= 0 && !isCutShort();
+        boolean hadTime = deadline.compareTo(ORDINARY_DEADLINE) >= 0 && !isCutShort();
         if (caller == plain && hadTime && isSmall) {
             isDown = true;
         }

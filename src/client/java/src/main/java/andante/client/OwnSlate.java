@@ -2,7 +2,6 @@ package andante.client;
 
 import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
-import andante.v1.ScoreRequest;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import java.util.ArrayList;
@@ -10,17 +9,16 @@ import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 
 /** A ranker's finished slate, which is the first candidates of its request. Nothing here sorts it or calls a node. */
 final class OwnSlate implements SlateCall.Kind {
-    private final ScoreRequest given;
+    private final BuildSlateRequest given;
     private final int length;
     private final List<String> pinned;
 
-    OwnSlate(ScoreRequest given, int size, Collection<String> pinned) {
+    OwnSlate(BuildSlateRequest given, int size, Collection<String> pinned) {
         this.given = given;
         length = Math.max(0, Math.min(size, given.getTrackIdsCount()));
         this.pinned = pinned.stream().filter(Candidates::isTrackId).toList();
@@ -35,7 +33,7 @@ final class OwnSlate implements SlateCall.Kind {
         if (length == 0 || length > Candidates.MAX) {
             return Optional.empty();
         }
-        ScoreRequest.Builder sent = given.toBuilder().clearTrackIds().clearRelevances();
+        BuildSlateRequest.Builder sent = given.toBuilder().clearTrackIds().clearRelevances();
         List<String> pins = new ArrayList<>(pinned);
         for (int i = 0; i < length; i++) {
             String trackId = given.getTrackIds(i);
@@ -48,8 +46,8 @@ final class OwnSlate implements SlateCall.Kind {
         for (int i : further()) {
             sent.addTrackIds(given.getTrackIds(i)).addRelevances(given.getRelevances(i));
         }
-        BuildSlateRequest.Builder request = SlateMessages.message(sent.build(), length, holdOut);
-        return Optional.of(request.setOwnSlate(true).addAllPinnedTrackIds(pins).build());
+        sent.setOwnSlate(true).addAllPinnedTrackIds(pins);
+        return Optional.of(SlateMessages.message(sent, length, holdOut));
     }
 
     /** Returns the positions of the further candidates to send. */
@@ -86,8 +84,7 @@ final class OwnSlate implements SlateCall.Kind {
     public Slate withoutPromotion() {
         List<Ranking.Track> tracks = new ArrayList<>();
         for (int i = 0; i < length; i++) {
-            tracks.add(
-                new Ranking.Track(i, given.getTrackIds(i), given.getRelevances(i), Optional.empty(), Optional.empty()));
+            tracks.add(new Ranking.Track(i, given.getTrackIds(i), given.getRelevances(i)));
         }
         return Slate.withoutPromotion(tracks);
     }
@@ -95,7 +92,10 @@ final class OwnSlate implements SlateCall.Kind {
     /** The reply has placeholders for faulty tracks, so only the promoted ones are taken from it. */
     @Override
     public Slate promoted(BuildSlateResponse reply) {
-        Slate built = SlateMessages.slate(given, reply, Map.of(), true);
+        Slate built = SlateMessages.slate(reply, track -> {
+            int candidate = given.getTrackIdsList().indexOf(track.getTrackId());
+            return new Ranking.Track(candidate, track.getTrackId(), track.getRelevance());
+        });
         List<Ranking.Track> tracks = new ArrayList<>(withoutPromotion().tracks());
         for (int i = 0; i < Math.min(length, built.tracks().size()); i++) {
             if (built.tracks().get(i).placement().isPresent()) {

@@ -1,13 +1,13 @@
 package andante.client;
 
-import andante.v1.ScoreRequest;
+import andante.v1.BuildSlateRequest;
 import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 
 /** A listener and the tracks that the caller is considering. It is not thread-safe. */
 public final class RankRequest {
-    private final ScoreRequest.Builder request;
+    private final BuildSlateRequest.Builder request;
     /** The request has the skipped tracks of both these lists, whichever was set first. */
     private List<String> givenSkips = List.of();
     private List<String> historySkips = List.of();
@@ -20,7 +20,7 @@ public final class RankRequest {
      * @param market the listener's country, such as {@code SE}
      */
     public RankRequest(String listenerId, String surface, String market) {
-        request = ScoreRequest.newBuilder().setOffers(true);
+        request = BuildSlateRequest.newBuilder();
         request.setListenerId(text(listenerId)).setSurface(text(surface)).setMarket(text(market));
     }
 
@@ -31,18 +31,6 @@ public final class RankRequest {
      */
     public RankRequest add(String trackId, double relevance) {
         request.addTrackIds(text(trackId)).addRelevances(relevance);
-        return this;
-    }
-
-    /** Sets the number of tracks that you will play or show. {@link Client#rank(RankRequest)} needs it. */
-    public RankRequest slateLength(int length) {
-        request.setSlateLength(count("slateLength", length));
-        return this;
-    }
-
-    /** For offers, sets the lowest relevance in the slate that your own rules build without promotion. */
-    public RankRequest cutoff(double relevance) {
-        request.setCutoff(relevance);
         return this;
     }
 
@@ -97,18 +85,13 @@ public final class RankRequest {
         return this;
     }
 
-    /** Returns the ranking by relevance alone. Serve it if {@link Client#rank(RankRequest)} fails. */
-    public Ranking withoutOffers() {
-        return Ranking.of(request.getTrackIdsList(), request.getRelevancesList(), List.of());
-    }
-
-    /** Returns the request for offers with packed lists. Pass it to {@code score} to get the whole reply. */
-    public ScoreRequest toScoreRequest() {
+    /** Returns the request with all candidates as they were added, and without a slate length. */
+    BuildSlateRequest toMessage() {
         return request.build();
     }
 
     /** A node names a missing text in its refusal, while Protobuf would throw an exception into the ranker. */
-    private static String text(String value) {
+    static String text(String value) {
         return Objects.requireNonNullElse(value, "");
     }
 

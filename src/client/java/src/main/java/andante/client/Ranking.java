@@ -1,138 +1,63 @@
 package andante.client;
 
-import andante.v1.ClaimResult;
-import andante.v1.Offer;
+import andante.v1.BuildSlateRequest;
 import andante.v1.Placement;
+import andante.v1.SlateTrack;
 import java.util.Comparator;
-import java.util.HashMap;
-import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
-import java.util.function.ToDoubleFunction;
-import java.util.stream.Stream;
 
-/**
- * Candidates in the order of relevance × (1 + score), best first, for a ranker that chooses among the offers itself. A
- * track whose offer has {@code protects} set is never claimed, and is ordered by its own relevance.
- *
- * <p>Equal tracks keep the order of the candidates, and a relevance of NaN comes last. A track that is listed more than
- * once appears once, with its highest relevance. A ranking is immutable and never calls a node.
- */
+/** The tracks of a slate, and their order without promotion. Nothing here calls a node. */
 public final class Ranking {
     /**
-     * One track of a ranking.
+     * One track of a slate.
      *
-     * @param candidate the track's first position among the candidates, starting at 0
+     * @param candidate the track's first position among the candidates, starting at 0. It is -1 for a track that your
+     *     ranking function has chosen although it is no candidate.
      * @param trackId the track's id
      * @param relevance the track's relevance without promotion
-     * @param offer the offer that lifts the track, unless there was no paid offer or its lift has been dropped
-     * @param placement the placement, once the offer has been claimed. Report the track's outcomes with its token.
+     * @param placement the placement of a promoted track. Report the track's outcomes with its token.
+     * @param owner the owner of the campaign that promotes the track, or an empty text
+     * @param optIn whether an opt-in promotes the track
      */
     public record Track(
-            int candidate, String trackId, double relevance, Optional<Offer> offer, Optional<Placement> placement) {
-        /** Returns the value that the track is ranked by, which is relevance × (1 + score). */
-        public double lifted() {
-            return offer.isEmpty() ? relevance : relevance * (1 + offer.get().getScore());
+            int candidate, String trackId, double relevance, Optional<Placement> placement, String owner, boolean optIn) {
+        Track(int candidate, String trackId, double relevance) {
+            this(candidate, trackId, relevance, Optional.empty(), "", false);
         }
 
-        private Track with(Optional<Offer> newOffer, Optional<Placement> newPlacement) {
-            return new Track(candidate, trackId, relevance, newOffer, newPlacement);
-        }
-    }
-
-    private final List<Track> tracks;
-    private final Set<String> protectedIds;
-
-    private Ranking(Stream<Track> tracks, Set<String> protectedIds) {
-        this.tracks = tracks.sorted(bestFirst(Track::lifted)).toList();
-        this.protectedIds = protectedIds;
-    }
-
-    /**
-     * Applies offers to tracks and their relevances. Offers for other tracks are ignored.
-     *
-     * @throws IllegalArgumentException if there is not exactly one relevance for each track
-     */
-    public static Ranking of(List<String> trackIds, List<Double> relevances, List<Offer> offers) {
-        if (trackIds.size() != relevances.size()) {
-            throw new IllegalArgumentException(
-                "there are " + trackIds.size() + " track ids but " + relevances.size() + " relevances");
-        }
-        // Candidates often come in the order of their relevance. Keeping that order makes the sort cheap.
-        Map<String, Track> tracks = new LinkedHashMap<>(2 * trackIds.size());
-        for (int i = 0; i < trackIds.size(); i++) {
-            Track track = new Track(i, trackIds.get(i), relevances.get(i), Optional.empty(), Optional.empty());
-            tracks.merge(track.trackId(), track, Ranking::merged);
-        }
-        Set<String> protectedIds = new HashSet<>();
-        for (Offer offer : offers) {
-            if (offer.getProtects()) {
-                protectedIds.add(offer.getTrackId());
-            } else {
-                tracks.computeIfPresent(
-                    offer.getTrackId(), (id, track) -> track.with(Optional.of(offer), Optional.empty()));
+        /** Returns this track with the promotion that a reply gives it. */
+        Track with(SlateTrack replied) {
+            if (!replied.hasPlacement()) {
+                return this;
             }
+            Optional<Placement> placed = Optional.of(replied.getPlacement());
+            return new Track(candidate, trackId, relevance, placed, replied.getOwner(), replied.getOptIn());
         }
-        return new Ranking(tracks.values().stream(), protectedIds);
-    }
-
-    /**
-     * Returns all tracks, best first. Walk through them to build a slate under rules of your own, and keep those that
-     * the ranking {@link #protects(String)} if your rules would choose them without promotion.
-     */
-    public List<Track> tracks() {
-        return tracks;
-    }
-
-    /** Returns whether the track has a protecting offer, so that promoted tracks should displace others. */
-    public boolean protects(String trackId) {
-        return protectedIds.contains(trackId);
-    }
-
-    /** Returns this number of the best tracks, or all tracks if there are fewer. */
-    List<Track> best(int count) {
-        return tracks.subList(0, Math.min(count, tracks.size()));
-    }
-
-    /**
-     * Returns the placements that were claimed as hold-outs, including those of tracks outside the slate. Report their
-     * outcomes if the listener plays these tracks anyway.
-     */
-    public List<Placement> heldOut() {
-        return tracks.stream().flatMap(track -> track.placement().stream()).filter(Placement::getHoldOut).toList();
-    }
-
-    /**
-     * Returns the ranking in which each claimed track has its placement, and only paid lifts remain. It drops the lifts
-     * of refused claims, of hold-outs and of offers that were not claimed. If the claim failed, pass an empty list.
-     */
-    public Ranking withClaims(List<ClaimResult> results) {
-        Map<String, Placement> placed = new HashMap<>();
-        for (ClaimResult result : results) {
-            if (result.hasPlacement()) {
-                placed.put(result.getPlacement().getTrackId(), result.getPlacement());
-            }
-        }
-        return new Ranking(tracks.stream().map(track -> {
-            Optional<Placement> placement = Optional.ofNullable(placed.get(track.trackId())).or(track::placement);
-            boolean isPaid = placement.isPresent() && !placement.get().getHoldOut();
-            return track.with(isPaid ? track.offer() : Optional.empty(), placement);
-        }), protectedIds);
-    }
-
-    private static Track merged(Track first, Track repeated) {
-        Track best = bestFirst(Track::relevance).compare(repeated, first) < 0 ? repeated : first;
-        return new Track(first.candidate(), first.trackId(), best.relevance(), Optional.empty(), Optional.empty());
     }
 
     /** Java sorts NaN after every number, and -0.0 before 0.0. Subtracting either zero from 0.0 gives 0.0. */
-    private static Comparator<Track> bestFirst(ToDoubleFunction<Track> value) {
-        return (one, other) -> {
-            int order = Double.compare(0.0 - value.applyAsDouble(one), 0.0 - value.applyAsDouble(other));
-            return order != 0 ? order : Integer.compare(one.candidate(), other.candidate());
-        };
+    private static final Comparator<Track> BEST_FIRST = Comparator.comparingDouble(track -> 0.0 - track.relevance());
+
+    private Ranking() {}
+
+    /** Returns the candidates by id, in the order of the request. A repeated track has its highest relevance. */
+    static Map<String, Track> candidates(BuildSlateRequest request) {
+        Map<String, Track> tracks = new LinkedHashMap<>(2 * request.getTrackIdsCount());
+        for (int i = 0; i < request.getTrackIdsCount(); i++) {
+            Track track = new Track(i, request.getTrackIds(i), request.getRelevances(i));
+            Track first = tracks.putIfAbsent(track.trackId(), track);
+            if (first != null && BEST_FIRST.compare(track, first) < 0) {
+                tracks.put(track.trackId(), new Track(first.candidate(), track.trackId(), track.relevance()));
+            }
+        }
+        return tracks;
+    }
+
+    /** Returns up to this number of the most relevant candidates. Equal ones keep their order, and NaN comes last. */
+    static List<Track> best(BuildSlateRequest request, int count) {
+        return candidates(request).values().stream().sorted(BEST_FIRST).limit(count).toList();
     }
 }

@@ -9,10 +9,10 @@ import java.util.Optional;
 /**
  * The tracks to play, and what their promotion cost the listener.
  *
- * @param tracks the tracks, best first. Report an outcome for each one that has a placement.
+ * @param tracks the tracks, in the order of play. Report an outcome for each one that has a placement.
  * @param displaced the tracks that promotion pushed out of the slate, most relevant first
- * @param heldOut the placements that were claimed as hold-outs. Report their outcomes if the listener plays these
- *     tracks anyway.
+ * @param heldOut for a listener who is held out, the placements that they would have got. Report their outcomes if the
+ *     listener plays these tracks anyway.
  * @param listenerCost the share of the slate's summed relevance that promotion gave up, such as 0.02 for 2 %
  * @param error why the client had to build the slate without promotion
  */

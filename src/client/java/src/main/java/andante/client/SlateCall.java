@@ -6,13 +6,15 @@ import andante.v1.SlateServiceGrpc;
 import io.grpc.Context;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
+import io.grpc.stub.AbstractStub;
 import io.grpc.stub.StreamObserver;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Function;
 
-/** One call for a finished slate, with its attempts. Only the reply that is played can bill, so any may be repeated. */
+/** The calls for one slate, with their attempts. Only the reply that is played can bill, so any may be repeated. */
 final class SlateCall {
     /** What differs between a sorted slate and a ranker's own one. */
     interface Kind {
@@ -29,81 +31,82 @@ final class SlateCall {
         Slate promoted(BuildSlateResponse reply);
     }
 
+    final Optional<BuildSlateRequest> request;
     private final Client client;
     private final Kind kind;
-    private final Duration deadline;
-    private final Time left;
-    private final Optional<BuildSlateRequest> request;
+    private final Affinity affinity;
     private final CompletableFuture<Slate> result = new CompletableFuture<>();
 
-    SlateCall(Client client, Kind kind, HoldOut holdOut, Duration deadline) {
+    SlateCall(Client client, Kind kind, HoldOut holdOut) {
         this.client = client;
         this.kind = kind;
-        this.deadline = deadline;
-        left = new Time(deadline);
         request = kind.request(holdOut);
+        affinity = new Affinity(request.map(BuildSlateRequest::getListenerId).orElse(""));
     }
 
-    /** Makes the call on this thread. */
-    Slate run() {
+    /** Calls BuildSlate on this thread. */
+    Slate run(Duration deadline) {
         if (request.isEmpty()) {
             return kind.unsent();
         }
         try {
-            client.outage.check(client);
+            return answered(send(stub -> stub.buildSlate(request.get()), deadline));
         } catch (StatusRuntimeException e) {
             return withoutPromotion(e);
         }
-        try {
-            return answered(repeat(request.get()));
-        } catch (StatusRuntimeException e) {
-            return failed(e);
-        }
     }
 
-    private BuildSlateResponse repeat(BuildSlateRequest sent) {
+    /** Calls any method for this slate on this thread. Throws if the cluster is down, or the last attempt fails. */
+    <A> A send(Function<SlateServiceGrpc.SlateServiceBlockingStub, A> method, Duration deadline) {
+        client.outage.check(client);
+        Time left = new Time(deadline);
         while (true) {
             try {
-                return SlateServiceGrpc.newBlockingStub(client.channel())
-                    .withWaitForReady()
-                    .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS)
-                    .buildSlate(sent);
+                A reply = method.apply(forAttempt(SlateServiceGrpc.newBlockingStub(client.channel()), left));
+                client.outage.recordAnswer();
+                return reply;
             } catch (StatusRuntimeException e) {
+                affinity.recordFailure();
                 if (!mayRepeat(e) || !left.pause()) {
-                    throw e;
+                    throw failed(e, deadline);
                 }
             }
         }
     }
 
-    /** Makes the call without blocking this thread. */
-    CompletableFuture<Slate> start() {
+    /** Calls BuildSlate without blocking this thread. */
+    CompletableFuture<Slate> start(Duration deadline) {
         if (request.isEmpty()) {
             return CompletableFuture.completedFuture(kind.unsent());
         }
         try {
             client.outage.check(client);
-            attempt(request.get());
+            attempt(deadline, new Time(deadline));
         } catch (StatusRuntimeException e) {
             result.complete(withoutPromotion(e));
         }
         return result;
     }
 
-    private void attempt(BuildSlateRequest sent) {
-        SlateServiceGrpc.newStub(client.channel())
-            .withWaitForReady()
-            .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS)
-            .buildSlate(sent, new StreamObserver<>() {
+    private <S extends AbstractStub<S>> S forAttempt(S stub, Time left) {
+        return stub.withWaitForReady()
+            .withOption(Affinity.KEY, affinity)
+            .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS);
+    }
+
+    private void attempt(Duration deadline, Time left) {
+        forAttempt(SlateServiceGrpc.newStub(client.channel()), left)
+            .buildSlate(request.orElseThrow(), new StreamObserver<>() {
                 @Override
                 public void onNext(BuildSlateResponse reply) {
+                    client.outage.recordAnswer();
                     result.complete(answered(reply));
                 }
 
                 @Override
                 public void onError(Throwable cause) {
                     Status status = Status.fromThrowable(cause);
-                    afterFailure(sent, status.asRuntimeException(Status.trailersFromThrowable(cause)));
+                    afterFailure(status.asRuntimeException(Status.trailersFromThrowable(cause)), deadline, left);
                 }
 
                 @Override
@@ -115,16 +118,17 @@ final class SlateCall {
             });
     }
 
-    private void afterFailure(BuildSlateRequest sent, StatusRuntimeException error) {
+    private void afterFailure(StatusRuntimeException error, Duration deadline, Time left) {
         if (result.isDone()) {
             return;
         }
+        affinity.recordFailure();
         long pauseMs = mayRepeat(error) ? left.nextPauseMs() : -1;
         if (pauseMs >= 0) {
-            Runnable again = Context.current().wrap(() -> attempt(sent));
+            Runnable again = Context.current().wrap(() -> attempt(deadline, left));
             CompletableFuture.delayedExecutor(pauseMs, TimeUnit.MILLISECONDS, Runnable::run).execute(again);
         } else {
-            result.complete(failed(error));
+            result.complete(withoutPromotion(failed(error, deadline)));
         }
     }
 
@@ -136,7 +140,6 @@ final class SlateCall {
     }
 
     private Slate answered(BuildSlateResponse reply) {
-        client.outage.recordAnswer();
         client.logInvalidCandidates(reply.getInvalidCandidates());
         if (request.orElseThrow().getOwnSlate() && !reply.getKeptOwnSlate()) {
             client.release(reply);
@@ -146,10 +149,10 @@ final class SlateCall {
         return kind.promoted(reply);
     }
 
-    private Slate failed(StatusRuntimeException last) {
+    private StatusRuntimeException failed(StatusRuntimeException last, Duration deadline) {
         StatusRuntimeException error = client.explained(last);
         client.outage.recordFailure(client, error, request.orElseThrow(), deadline);
-        return withoutPromotion(error);
+        return error;
     }
 
     private Slate withoutPromotion(StatusRuntimeException error) {

@@ -20,11 +20,6 @@ final class Tokens implements ClientInterceptor {
     /** It is empty if the client has no token. */
     private volatile String token;
 
-    /** Marks the error of a call whose token has been replaced. The node did nothing. */
-    static final class Replaced extends Exception {
-        private static final long serialVersionUID = 1;
-    }
-
     Tokens(Supplier<String> source) {
         this.source = source;
         token = checked(source.get());
@@ -67,7 +62,7 @@ final class Tokens implements ClientInterceptor {
                             || status.getCode() == Status.Code.PERMISSION_DENIED;
                         if (isRefused && !reread().equals(sent)) {
                             String text = "the access token has been replaced. Repeat the call";
-                            super.onClose(Status.UNAVAILABLE.withDescription(text).withCause(new Replaced()), trailers);
+                            super.onClose(Status.UNAVAILABLE.withDescription(text), trailers);
                         } else {
                             super.onClose(status, trailers);
                         }
