@@ -163,7 +163,9 @@ impl Shown<'_> {
         }
         let mut awaited = Vec::new();
         for (id, node) in self.seen.directory.members() {
-            if node.feature_level < PREVIOUS_RELEASE {
+            // During a held upgrade, the directory has the held level even for a node that runs this program.
+            let supported = self.seen.conditions.get(id).map_or(0, |own| own.supported_level);
+            if node.feature_level.max(supported) < PREVIOUS_RELEASE {
                 awaited.push(self.name(*id));
             }
         }
