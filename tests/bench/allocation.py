@@ -25,6 +25,7 @@ from contextlib import AsyncExitStack, ExitStack
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
+from typing import Any
 from urllib.request import urlopen
 
 import numpy as np
@@ -108,6 +109,10 @@ class Service:
         artists = {f"t{track}": f"a{track // TRACKS_PER_ARTIST}" for track in tracks}
         await self.client.change_selection("add", artists, owner="label", surfaces=[surface])
 
+    async def build(self, client: AsyncClient, row: int, relevances: dict[str, float], **options: Any) -> Slate:
+        """Builds the slate of a request. A ranker with a final stage overrides this."""
+        return await client.build_slate(relevances, SLATE_LENGTH, **options)
+
     async def play(
         self,
         requests: Requests,
@@ -120,9 +125,10 @@ class Service:
         """Plays a slate whose listener leaves after `heard` tracks."""
         columns = {f"t{item}": column for column, item in enumerate(requests.items[row].tolist())}
         relevances = zip(columns, requests.relevances[row].tolist(), strict=True)
-        slate = await self._clients[row % len(self._clients)].build_slate(
+        slate = await self.build(
+            self._clients[row % len(self._clients)],
+            row,
             {track: relevance for track, relevance in relevances if track not in left_out},
-            SLATE_LENGTH,
             listener_id=f"u{requests.listeners[row]}",
             surface=surface,
             market="SE",

@@ -3,7 +3,8 @@
 A recommender that is trained on real listens sends the requests, as in `allocation.py`. The campaigns promote one or
 two tracks from the head, the middle or the tail of the catalogue. A budget is at most half of the plays that the
 campaign could gain alone with its highest boost. With `--radio`, visits have lengths like real ones, which the ranker
-does not know. The exit code is 1 if the machine did not keep up.
+does not know. With `--final-stage`, a ranker of `final_stage.py` builds the slates. The exit code is 1 if the machine
+did not keep up, or if that ranker's oracle finds a fault.
 
 Install `./src/client/python`, numpy and scipy with pip, then run
 `python tests/bench/flight.py PROGRAM --listens user_artists.dat`.
@@ -31,6 +32,7 @@ from allocation import (
     set_limit,
     show,
 )
+from final_stage import RANKERS, WAYS, FinalStage
 from nodes import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
@@ -112,12 +114,12 @@ async def fly(
     return played
 
 
-def net_gains(visits: Requests, owners: NDArray, played: list[list[Slate]], lengths: NDArray) -> NDArray:
-    """Returns each campaign's streams, less those that it would have had without any promotion."""
+def net_gains(visits: Requests, owners: NDArray, played: list[list[Slate]], organic: list[list[int]]) -> NDArray:
+    """Returns each campaign's streams, less those of the `organic` tracks, which each visit has without promotion."""
     gains = np.zeros(owners.max() + 1, int)
     for row, items in enumerate(visits.items):
-        tracks = [int(track[1:]) for slate in played[row] for track in slate.tracks][: lengths[row]]
-        changes = np.isin(items, tracks).astype(int) - (np.arange(len(items)) < lengths[row])
+        tracks = [int(track[1:]) for slate in played[row] for track in slate.tracks][: len(organic[row])]
+        changes = np.isin(items, tracks).astype(int) - np.isin(items, organic[row])
         for column in changes.nonzero()[0]:
             gains[owners[items[column]]] += changes[column] * visits.is_streamed(row, column)
     return gains[1:]
@@ -134,8 +136,15 @@ async def measure(args: argparse.Namespace) -> None:
         if args.limit is not None:
             set_limit(args.program, addresses[0], args.limit)
         clients = [await stack.enter_async_context(AsyncClient([address])) for address in addresses]
-        service = Service(clients, await stack.enter_async_context(AsyncOutcomeBatcher(clients[0], BATCHES)))
+        outcomes = await stack.enter_async_context(AsyncOutcomeBatcher(clients[0], BATCHES))
+        if args.final_stage:
+            service = FinalStage(clients, outcomes, RANKERS[args.final_stage], args.way)
+        else:
+            service = Service(clients, outcomes)
         played = await fly(service, visits, lengths, campaigns, args)
+        slates = [slate for visit in played for slate in visit]
+        if args.final_stage:
+            await service.show_oracle(visits, slates)
         ledgers = {one.name: one.ledger.billed async for one in service.client.list_campaigns(deadline_s=PATIENCE_S)}
     billed = np.array([ledgers[f"c{number}"] for number in range(len(campaigns))])
     budgets, parts = np.array([one.plays for one in campaigns]), np.array([one.part for one in campaigns])
@@ -144,12 +153,16 @@ async def measure(args: argparse.Namespace) -> None:
     for number, campaign in enumerate(campaigns, start=1):
         owners[campaign.tracks] = number
 
-    slates = [slate for visit in played for slate in visit]
     show("listener cost", f"{np.mean([slate.listener_cost for slate in slates]):.2%}")
-    if not args.radio:
+    if not args.radio and not args.final_stage:
         show("listener cost against the optimum", f"{against_optimum(visits, owners[visits.items], slates):.2f}")
-    gains = net_gains(visits, owners, played, lengths)
+    if args.final_stage:
+        organic = [[int(track[1:]) for track in service.own_slates[row]] for row in range(len(lengths))]
+    else:
+        organic = [items[:length].tolist() for items, length in zip(visits.items, lengths, strict=True)]
+    gains = net_gains(visits, owners, played, organic)
     show("billed plays and net gain", f"{billed.sum()} and {gains.sum()}")
+    show("net gain for each billed play", f"{gains.sum() / max(billed.sum(), 1):.1%}")
     show("campaigns that lost plays", f"{(gains < 0).sum()} of {len(campaigns)}")
     groups = {"all budgets": budgets > 0} | {f"the {part}": parts == part for part in PARTS}
     groups |= {f"budgets of {plays} plays": budgets == plays for plays in BUDGETS}
@@ -169,7 +182,12 @@ def main() -> int:
     parser.add_argument("--organic-depth", type=int, default=0, help="what the ranker sends (default: none)")
     parser.add_argument("--requests", type=int, default=14_400, help="in the whole flight (default: 14400)")
     parser.add_argument("--seconds", type=float, default=180, help="the length of the flight (default: 180)")
-    return run_measurement(measure(parser.parse_args()))
+    parser.add_argument("--final-stage", choices=RANKERS, help="a ranker with a final stage (default: none)")
+    parser.add_argument("--way", choices=WAYS, default="scores", help="how that ranker calls (default: scores)")
+    args = parser.parse_args()
+    if args.final_stage and args.radio:
+        parser.error("a final stage plays one slate for each visit, so it cannot be combined with --radio")
+    return run_measurement(measure(args))
 
 
 if __name__ == "__main__":
