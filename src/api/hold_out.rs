@@ -16,7 +16,13 @@ pub fn contains(share: f64, salt: &str, listener_id: &str) -> bool {
 /// Maps a listener to a number from 0 up to 1. The server sorts listeners into buckets with another hash function, so
 /// both groups spread over all its buckets.
 fn point(salt: &str, listener_id: &str) -> f64 {
-    let digest = Sha256::new().chain_update(salt).chain_update([0]).chain_update(listener_id).finalize();
-    let first = u64::from_be_bytes(std::array::from_fn(|i| digest[i]));
+    let first = listener_hash(salt, listener_id);
     (first >> (u64::BITS - POINT_BITS)) as f64 / (1_u64 << POINT_BITS) as f64
+}
+
+/// The first eight bytes of the SHA-256 of the salt, a zero byte and the id, as a big-endian number. With a node's address as
+/// the salt, it also tells the clients which node gets a listener's slates.
+pub fn listener_hash(salt: &str, listener_id: &str) -> u64 {
+    let digest = Sha256::new().chain_update(salt).chain_update([0]).chain_update(listener_id).finalize();
+    u64::from_be_bytes(std::array::from_fn(|i| digest[i]))
 }

@@ -26,10 +26,27 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 /// have been applied or not.
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(20);
 
+/// What the calls for one slate share. Any other call has a route of its own, without a listener.
+pub(super) struct Route<'a> {
+    /// The listener whose node gets the attempts.
+    listener_id: Option<&'a str>,
+    /// The part of the deadline that earlier calls have left.
+    pub(super) time_left: Duration,
+    /// The nodes at which an earlier call has failed.
+    failed: Tried,
+}
+
+impl<'a> Route<'a> {
+    pub(super) fn new(listener_id: Option<&'a str>, deadline: Duration) -> Self {
+        Self { listener_id, time_left: deadline, failed: Tried::default() }
+    }
+}
+
 /// One call.
 pub(super) struct Attempts<'a> {
     client: &'a Client,
     kind: Kind,
+    listener_id: Option<&'a str>,
     deadline: Duration,
     until: Instant,
     tried: Tried,
@@ -90,23 +107,48 @@ impl Client {
         Resp: Send + 'static,
         Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
     {
+        self.call_along(kind, &mut Route::new(None, deadline), request, send).await
+    }
+
+    /// Like [`Client::call`], and leaves the route ready for the next call.
+    pub(super) async fn call_along<Req, Resp, Fut>(
+        &self,
+        kind: Kind,
+        route: &mut Route<'_>,
+        request: &Req,
+        send: impl Fn(Service, Request<Req>) -> Fut + Sync,
+    ) -> Result<Resp, CallError>
+    where
+        Req: Clone + Sync,
+        Resp: Send + 'static,
+        Fut: Future<Output = Result<Response<Resp>, Status>> + Send,
+    {
         let send = |service, empty: Request<()>| erased(send(service, empty.map(|()| request.clone())));
-        Ok(typed(self.call_until_answered(kind, deadline, &send).await?))
+        Ok(typed(self.call_until_answered(kind, route, &send).await?))
     }
 
     async fn call_until_answered<'a>(
         &self,
         kind: Kind,
-        deadline: Duration,
+        route: &mut Route<'_>,
         send: &(dyn Fn(Service, Request<()>) -> Sent<'a> + Sync),
     ) -> Result<AnyAnswer, CallError> {
-        let mut attempts = Attempts::new(self, kind, deadline);
+        if kind.serves_listener() {
+            self.shared.budget.earn();
+        }
+        let mut attempts = Attempts::new(self, kind, route.time_left);
+        attempts.listener_id = route.listener_id;
+        attempts.tried = route.failed;
         loop {
             match attempts.attempt_within(attempts.usual_limit(), Box::new(|service, empty| send(service, empty))).await
             {
-                Ok(answer) => return Ok(answer),
+                Ok(answer) => {
+                    route.time_left = attempts.time_left();
+                    return Ok(answer);
+                }
                 Err((failure, status)) => attempts.wait_to_retry(failure, status).await?,
             }
+            route.failed = attempts.tried;
         }
     }
 }
@@ -116,6 +158,7 @@ impl<'a> Attempts<'a> {
         Self {
             client,
             kind,
+            listener_id: None,
             deadline,
             until: Instant::now() + deadline,
             tried: Tried::default(),
@@ -162,8 +205,8 @@ impl<'a> Attempts<'a> {
     fn usual_limit(&self) -> Duration {
         let left = self.time_left();
         match self.kind {
-            Kind::Scoring | Kind::Claiming | Kind::Once => left,
-            Kind::Building | Kind::Read | Kind::Write | Kind::Patient => {
+            Kind::Once => left,
+            Kind::Scoring | Kind::Building | Kind::Read | Kind::Write | Kind::Patient => {
                 (left / SHARE_OF_AN_ATTEMPT).max(ATTEMPT_MIN).min(left)
             }
         }
@@ -194,7 +237,7 @@ impl<'a> Attempts<'a> {
             self.client.shared.head.home.choose().map_err(refusal)?;
         }
         let limit = limit.min(self.time_left());
-        let endpoint = self.client.shared.nodes.pool.pick(&mut self.tried);
+        let endpoint = self.client.shared.nodes.pool.pick(&mut self.tried, self.listener_id);
         self.count += 1;
         self.token_changes = self.client.shared.head.token.changes();
         Ok((endpoint, limit))
@@ -215,8 +258,8 @@ impl<'a> Attempts<'a> {
         };
         match timeout_at(Instant::now() + limit, answered).await {
             Ok(Ok(answer)) => {
-                // The time that a claim waits for an allowance, or a report for others, says nothing about the node's load.
-                if matches!(self.kind, Kind::Claiming | Kind::Building | Kind::Patient) {
+                // The time that a slate waits for an allowance, or a report for others, says nothing about the node's load.
+                if matches!(self.kind, Kind::Building | Kind::Patient) {
                     call.end_unmeasured();
                 } else {
                     call.end(None, false);

@@ -33,9 +33,6 @@ pub struct ClientConfig {
     pub reread_ca: Option<Reread>,
     /// Deadlines of the calls.
     pub deadlines: Deadlines,
-    /// Accepts offers that lack shards, for example while a leader moves. By default the client asks again, and returns the
-    /// most complete reply.
-    pub accepts_incomplete: bool,
     /// If no address accepts a connection: fail after one attempt at each, instead of retrying until the deadline. For
     /// interactive use.
     pub fail_fast: bool,
@@ -56,7 +53,6 @@ impl fmt::Debug for ClientConfig {
             .field("token", &self.token.as_ref().map(|_| "hidden"))
             .field("ca_pem_bytes", &self.ca_pem.as_ref().map(Vec::len))
             .field("deadlines", &self.deadlines)
-            .field("accepts_incomplete", &self.accepts_incomplete)
             .field("fail_fast", &self.fail_fast)
             .finish_non_exhaustive()
     }
@@ -65,10 +61,9 @@ impl fmt::Debug for ClientConfig {
 /// Deadlines of the calls, each for all attempts together. Both the client and the server enforce them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deadlines {
-    /// Score.
-    pub score: Duration,
-    /// Claim. It is longer than that of Score, because a node may wait for a campaign's next allowance.
-    pub claim: Duration,
+    /// A slate, including both calls of [`Client::build_scored_slate`](super::Client::build_scored_slate). A node may use
+    /// most of it to wait for a campaign's next allowance.
+    pub slate: Duration,
     /// Report.
     pub report: Duration,
     /// Calls about campaigns, the server and the cluster.
@@ -80,8 +75,7 @@ pub struct Deadlines {
 impl Default for Deadlines {
     fn default() -> Self {
         Self {
-            score: Duration::from_millis(250),
-            claim: Duration::from_secs(1),
+            slate: Duration::from_secs(1),
             report: Duration::from_secs(5),
             campaigns: Duration::from_secs(10),
             // Enough for a million campaigns.
@@ -93,7 +87,7 @@ impl Default for Deadlines {
 impl Deadlines {
     /// One deadline for all calls except an import, which keeps its default.
     pub fn each(deadline: Duration) -> Self {
-        Self { score: deadline, claim: deadline, report: deadline, campaigns: deadline, ..Self::default() }
+        Self { slate: deadline, report: deadline, campaigns: deadline, ..Self::default() }
     }
 }
 
@@ -204,8 +198,8 @@ pub(super) fn check(config: &ClientConfig) -> Result<Checked, ConfigError> {
     }
     let parse = |text: &String| Address::parse(text.trim(), config.ca_pem.is_some());
     let addresses = config.addresses.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-    let Deadlines { score, claim, report, campaigns, import } = config.deadlines;
-    if [score, claim, report, campaigns, import].iter().any(Duration::is_zero) {
+    let Deadlines { slate, report, campaigns, import } = config.deadlines;
+    if [slate, report, campaigns, import].iter().any(Duration::is_zero) {
         return Err(ConfigError::Deadline);
     }
     let tls = match (addresses.iter().find(|a| a.tls), &config.ca_pem) {

@@ -66,9 +66,10 @@ impl Opener {
         let channel = channel::open(&env.network, address, only, trust.as_ref())
             .map_err(|why| ConfigError::Address { address: address.url(), why })?;
         let url = only.map_or_else(|| address.url(), |only| format!("{} at {}", address.url(), only.ip()));
+        let authority = only.map_or_else(|| address.authority(), |only| only.to_string());
         let service = Service::new(channel, head.clone());
         let home = Arc::clone(&head.home);
-        Ok(Arc::new(Endpoint::new((place, url), service, home, Arc::clone(&env.clock), Arc::clone(&env.rng))))
+        Ok(Arc::new(Endpoint::new(place, url, authority, service, home, Arc::clone(&env.clock), Arc::clone(&env.rng))))
     }
 }
 

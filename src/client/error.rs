@@ -43,7 +43,7 @@ pub enum CallError {
     #[error("no node answers at {0}")]
     Unreachable(Unreached),
     /// Applied or not: there was no conclusive answer. Repeating a write with the same request id, or an event with its
-    /// token, is safe; repeating a claim hands out new tokens.
+    /// token, is safe; repeating the request for a slate hands out new tokens.
     #[error(
         "no answer came within {deadline:?}, so the call may or may not have been applied. The last error was: {status}"
     )]

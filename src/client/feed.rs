@@ -227,7 +227,7 @@ impl FeedStream {
     }
 }
 
-/// The decisions and claims for a sample of listeners. After an error the stream continues on any node. The records
+/// The decisions and their placements for a sample of listeners. After an error the stream continues on any node. The records
 /// that were on their way are then lost.
 #[derive(Debug)]
 pub struct DecisionStream {

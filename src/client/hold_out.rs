@@ -1,7 +1,5 @@
 //! Assigns a stable share of listeners to the hold-out group.
 
-use super::ClaimOptions;
-
 /// The listeners who get no promotion, so that [`Client::lift`](super::Client::lift) can compare the others with them.
 /// The default holds out nobody and measures nothing.
 ///
@@ -9,13 +7,12 @@ use super::ClaimOptions;
 /// use andante_client::HoldOut;
 ///
 /// let hold_out = HoldOut::new(0.1, "")?;
-/// assert!(hold_out.claim_options("anna").measures_lift);
-/// assert_eq!(hold_out.claim_options("anna").hold_out, hold_out.contains("anna"));
+/// let group = if hold_out.contains("anna") { "held out" } else { "promoted" };
 /// # Ok::<(), andante_client::InvalidShare>(())
 /// ```
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct HoldOut {
-    share: f64,
+    pub(super) share: f64,
     salt: String,
 }
 
@@ -40,12 +37,5 @@ impl HoldOut {
     /// Whether this listener is held out.
     pub fn contains(&self, listener_id: &str) -> bool {
         andante_api::hold_out::contains(self.share, &self.salt, listener_id)
-    }
-
-    /// The options for every claim of this listener. With a share above 0, the claims of both groups count for lift.
-    pub fn claim_options(&self, listener_id: &str) -> ClaimOptions {
-        let hold_out = self.contains(listener_id);
-        let measures_lift = self.share > 0.0;
-        ClaimOptions { hold_out, measures_lift, hold_out_share: self.share, ..ClaimOptions::default() }
     }
 }

@@ -25,14 +25,17 @@
 //! # }
 //! ```
 //!
-//! A ranker that has ordered its slate itself calls [`Client::build_own_slate`] instead. [`Client::with_history`] adds a
-//! listener's [`History`] to either call. [`Client::rank`] and [`Client::claim_offers`] leave every choice to the ranker.
-//! [`Client::score`] and [`Client::claim`] make the same calls with the API's own messages.
+//! A ranker that has ordered its slate itself calls [`Client::build_own_slate`] instead. One whose own model should use the
+//! promotion scores calls [`Client::build_scored_slate`]. [`Client::with_history`] adds a listener's [`History`] to any of them.
+//! [`Client::request_slate`], [`Client::get_scores`] and [`Client::finish_slate`] make the calls with the API's own messages.
 //!
 //! # Load balancing
 //! Any node answers any call. The client has one connection per address, opened at the first call. A node that is
 //! draining or cut off from its cluster gets no new calls; a failing one is ejected and probed again. A refused
 //! connection costs a call only the time to try the next address.
+//!
+//! The calls for one listener's slates go to one healthy node, whose memory of its own placements keeps the frequency caps of
+//! parallel requests. Every process chooses the same node, also in Python and Java, if it has the same addresses.
 //!
 //! A client stays with the cluster that it knows. A node that comes back in another one, because its volume is not
 //! mounted, gets no calls until it has found its data: the other cluster would refuse outcomes for good. If another
@@ -47,10 +50,8 @@
 //!
 //! # Retries
 //! The client retries only what is safe, and only until the deadline:
-//! - **BuildSlate** always, within a retry budget. The tokens of a lost reply expire without billing.
-//! - **Score** always, because offers reserve nothing. It is also repeated if the reply lacks shards and another reply may be
-//!   complete, unless [`ClientConfig::accepts_incomplete`] is set.
-//! - **Claim** only if no server received the request, or if a server rejected it before any work.
+//! - **BuildSlate**, **GetScores** and **FinishSlate** always, within a retry budget. The tokens of a lost reply expire without
+//!   billing.
 //! - **Report** always: an event counts once per token and kind. Only events without a final result are sent again, and
 //!   [`Reported::maybe_applied`] says whether a DUPLICATE may be this call's own.
 //! - **Reverse** always, in the same way: a play is credited at most once.
@@ -68,7 +69,6 @@ mod build_slate;
 mod campaign;
 mod candidates;
 mod channel;
-mod claim;
 mod config;
 mod credentials;
 mod discovery;
@@ -86,14 +86,13 @@ mod leftovers;
 mod opt_in;
 mod outage;
 mod outcome;
-mod own_slate;
 mod pool;
-mod rank;
-mod ranking;
+mod request;
 mod retry;
 mod reversal;
-mod score;
+mod scored_slate;
 mod slate;
+mod slate_calls;
 mod track;
 mod with_history;
 
@@ -110,7 +109,6 @@ use tonic::metadata::MetadataMap;
 pub use andante_api::{placement_id::of_token as placement_id, v1};
 pub use authority::Authority;
 pub use batch::{BatcherConfig, OutcomeBatcher, Receipt, SendError};
-pub use claim::ClaimOptions;
 pub use config::{ADDRESSES_MAX, ClientConfig, ConfigError, Deadlines, Reread};
 pub use error::{CallError, Unreached};
 pub use feed::{DecisionStream, FeedStream};
@@ -118,10 +116,10 @@ pub use headers::InvalidHeader;
 pub use history::{History, InvalidHistory};
 pub use hold_out::{HoldOut, InvalidShare};
 pub use outcome::Reported;
-pub use rank::RankRequest;
-pub use ranking::{RankedTrack, Ranking};
+pub use request::RankRequest;
 pub use reversal::Reversed;
-pub use slate::Slate;
+pub use scored_slate::Scores;
+pub use slate::{RankedTrack, Slate};
 pub use tokio_util::sync::CancellationToken;
 pub use with_history::WithHistory;
 
@@ -147,7 +145,6 @@ pub struct Client {
 struct Shared {
     nodes: Arc<Nodes>,
     head: Head,
-    accepts_incomplete: bool,
     budget: Budget,
     outage: Outage,
     has_logged_invalid_candidates: AtomicBool,
@@ -187,7 +184,6 @@ impl Client {
             shared: Arc::new(Opaque::new(Shared {
                 nodes,
                 head,
-                accepts_incomplete: config.accepts_incomplete,
                 budget: Budget::default(),
                 outage: Outage::default(),
                 has_logged_invalid_candidates: AtomicBool::new(false),

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::{BuildSlateRequest, BuildSlateResponse};
+use andante_api::v1::BuildSlateRequest;
 use andante_env::Opaque;
 use parking_lot::Mutex;
 use tonic::{Code, metadata::MetadataMap};
@@ -18,6 +18,8 @@ use super::{CallError, Client, Deadlines, Shared};
 
 /// The pause between two rounds of probes. It bounds the load on a cluster that is recovering.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
+/// A call with a shorter deadline may time out although the cluster is healthy.
+const ORDINARY_DEADLINE_MIN: Duration = Duration::from_millis(250);
 /// Only an extreme history makes a valid request larger.
 const ORDINARY_BYTES_MAX: usize = 128 << 10;
 
@@ -46,13 +48,19 @@ impl Drop for Ending {
 }
 
 impl Client {
-    /// Requests a slate. During an outage, it returns the error that began the outage at once.
-    pub(super) async fn slate_unless_down(&self, request: BuildSlateRequest) -> Result<BuildSlateResponse, CallError> {
+    /// Makes a call about this slate, which has this deadline. During an outage, it returns the error that began the outage
+    /// at once.
+    pub(super) async fn unless_down<Reply>(
+        &self,
+        slate: &BuildSlateRequest,
+        deadline: Duration,
+        call: impl Future<Output = Result<Reply, CallError>>,
+    ) -> Result<Reply, CallError> {
         self.check_outage()?;
-        let reply = self.request_slate(&request).await;
+        let reply = call.await;
         match &reply {
             Ok(_) => self.record_answer(),
-            Err(error) => self.record_failure(error, &request),
+            Err(error) => self.record_failure(error, slate, deadline),
         }
         reply
     }
@@ -75,16 +83,15 @@ impl Client {
     }
 
     /// Notes a call without an answer, and starts the probes.
-    fn record_failure(&self, error: &CallError, request: &BuildSlateRequest) {
+    fn record_failure(&self, error: &CallError, request: &BuildSlateRequest, deadline: Duration) {
         if !error.transient() {
             return;
         }
-        let deadline = self.deadlines.claim;
         // The client bounds its lists, so only these texts can make a request huge.
         let texts = [&request.request_id, &request.listener_id, &request.surface, &request.market, &request.model];
         let request_bytes: usize = texts.iter().map(|text| text.len()).sum();
         let is_ordinary =
-            self.headers.is_empty() && deadline >= Deadlines::default().score && request_bytes <= ORDINARY_BYTES_MAX;
+            self.headers.is_empty() && deadline >= ORDINARY_DEADLINE_MIN && request_bytes <= ORDINARY_BYTES_MAX;
         let was_probing = {
             let mut outage = self.shared.outage.lock();
             outage.cause.get_or_insert_with(|| error.clone());
@@ -95,7 +102,7 @@ impl Client {
             let ending = Ending(Arc::clone(&self.shared.outage));
             let probe = Probe {
                 shared: Arc::downgrade(&self.shared),
-                deadline: deadline.max(Deadlines::default().claim),
+                deadline: self.deadlines.slate.max(Deadlines::default().slate),
                 slate: slate_probe(request),
             };
             tokio::spawn(probe_until_answered(probe, ending));
@@ -133,8 +140,8 @@ async fn probe_until_answered(probe: Probe, ending: Ending) {
     }
 }
 
-/// A call that shows whether the cluster is back. It asks for a slate, because a node that reaches no shard refuses only
-/// slates.
+/// A call that shows whether the cluster is back. It calls BuildSlate, which every node has, and which a node refuses if it
+/// reaches no shard.
 struct Probe {
     /// The probes end when the caller has dropped the client.
     shared: Weak<Opaque<Shared>>,

@@ -4,6 +4,9 @@
 //! gets no new calls. A failing node is ejected, with backoff, until it answers again. Of the healthy nodes two are
 //! drawn at random, and the less loaded one is used (power of two choices; load is the recent latency times the calls
 //! in flight).
+//!
+//! The calls for a listener's slates instead go to the healthy node with the highest hash of its address and that listener
+//! (rendezvous hashing). If a node fails, only its own listeners move. The Python and Java clients use the same rule.
 
 use std::{
     sync::{
@@ -13,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use andante_api::hold_out::listener_hash;
 use andante_env::{Clock, Rng};
 use parking_lot::{Mutex, RwLock};
 use tonic::{Status, metadata::MetadataMap};
@@ -36,6 +40,8 @@ const SKIPPED_WAITS: u32 = 3;
 /// One node's address.
 pub(super) struct Endpoint {
     pub(super) url: String,
+    /// Its `host:port`, which decides the listeners that it gets.
+    address: String,
     pub(super) service: Service,
     /// Its place among the addresses.
     pub(super) place: usize,
@@ -81,7 +87,9 @@ impl Drop for InFlight<'_> {
 
 impl Endpoint {
     pub(super) fn new(
-        (place, url): (usize, String),
+        place: usize,
+        url: String,
+        address: String,
         service: Service,
         home: Arc<Home>,
         clock: Arc<dyn Clock>,
@@ -89,6 +97,7 @@ impl Endpoint {
     ) -> Self {
         Self {
             url,
+            address,
             service,
             place,
             home,
@@ -323,7 +332,7 @@ impl Pool {
     }
 
     /// The node for the next attempt. Every address is tried once before any is tried again.
-    pub(super) fn pick(&self, tried: &mut Tried) -> Arc<Endpoint> {
+    pub(super) fn pick(&self, tried: &mut Tried, listener_id: Option<&str>) -> Arc<Endpoint> {
         let now = self.clock.monotonic_micros();
         let endpoints = self.endpoints.read();
         if endpoints.iter().all(|endpoint| tried.has(endpoint)) {
@@ -333,16 +342,21 @@ impl Pool {
         let left = || (0..endpoints.len()).filter(|i| !tried.has(&endpoints[*i]));
         let best = left().map(health).min().unwrap_or(Health::Draining);
         let choice: Vec<usize> = left().filter(|i| health(*i) == best).collect();
-        let picked = match (choice.as_slice(), best) {
-            ([], _) => 0,
-            ([only], _) => *only,
+        let picked = match (choice.as_slice(), best, listener_id) {
+            ([], ..) => 0,
+            ([only], ..) => *only,
             // The one whose ejection ends first.
-            (several, Health::Ejected) => several
+            (several, Health::Ejected, _) => several
                 .iter()
                 .copied()
                 .min_by_key(|i| endpoints[*i].ejected_until.load(Ordering::Relaxed))
                 .unwrap_or(several[0]),
-            (several, _) => {
+            (several, _, Some(listener_id)) => several
+                .iter()
+                .copied()
+                .max_by_key(|i| listener_hash(&endpoints[*i].address, listener_id))
+                .unwrap_or(several[0]),
+            (several, _, None) => {
                 let (first, second) = two_of(several.len(), self.rng.u64());
                 let first = several[first];
                 let second = several[second];
@@ -415,8 +429,9 @@ mod tests {
         let home = Arc::new(Home::new(count));
         let endpoint = |i| {
             let service = Service::new(channel.clone(), Head { token: Arc::default(), home: home.clone() });
-            let named = (i, format!("node-{i}"));
-            Arc::new(Endpoint::new(named, service, home.clone(), clock.clone(), rng.clone()))
+            let url = format!("node-{i}");
+            let address = format!("10.0.0.{i}:7400");
+            Arc::new(Endpoint::new(i, url, address, service, home.clone(), clock.clone(), rng.clone()))
         };
         (Pool::new((0..count).map(endpoint).collect(), clock.clone(), rng.clone()), manual)
     }
@@ -426,7 +441,7 @@ mod tests {
     }
 
     fn picks(pool: &Pool) -> Vec<String> {
-        let mut seen: Vec<_> = (0..200).map(|_| pool.pick(&mut Tried::default()).url.clone()).collect();
+        let mut seen: Vec<_> = (0..200).map(|_| pool.pick(&mut Tried::default(), None).url.clone()).collect();
         seen.sort();
         seen.dedup();
         seen
@@ -498,7 +513,7 @@ mod tests {
         clock.0.fetch_add(10_000, Ordering::Relaxed);
         endpoints(&pool)[0].mark_failed();
         let mut tried = Tried::default();
-        let order: Vec<_> = (0..4).map(|_| pool.pick(&mut tried).url.clone()).collect();
+        let order: Vec<_> = (0..4).map(|_| pool.pick(&mut tried, None).url.clone()).collect();
         assert_eq!(order[2], "node-2", "a draining node comes last: {order:?}");
         assert_eq!(order.iter().take(3).collect::<std::collections::BTreeSet<_>>().len(), 3, "{order:?}");
         assert_ne!(order[3], "node-2", "then it starts again: {order:?}");
@@ -526,6 +541,39 @@ mod tests {
             endpoints(&pool)[0].begin(true).end(Some(Failure::Unknown(None)), true);
         }
         assert_eq!(endpoints(&pool)[0].health(0), Health::Ejected);
+    }
+
+    fn places_of_listeners(pool: &Pool) -> Vec<usize> {
+        let place = |listener| pool.pick(&mut Tried::default(), Some(&format!("listener-{listener}"))).place;
+        (0..600).map(place).collect()
+    }
+
+    #[tokio::test]
+    async fn listeners_spread_evenly_and_only_those_of_a_failed_node_move() {
+        let (pool, _) = pool(6);
+        let before = places_of_listeners(&pool);
+        for place in 0..6 {
+            let listeners = before.iter().filter(|chosen| **chosen == place).count();
+            assert!((70..=130).contains(&listeners), "node {place} has {listeners} of 600 listeners");
+        }
+        let _busy: Vec<_> = (0..50).map(|_| endpoints(&pool)[2].begin(true)).collect();
+        assert_eq!(places_of_listeners(&pool), before, "load moves nobody");
+
+        endpoints(&pool)[2].mark_failed();
+        for (old, new) in before.iter().zip(places_of_listeners(&pool)) {
+            assert_eq!(*old != new, *old == 2, "from node {old} to node {new}");
+        }
+        endpoints(&pool)[2].mark_serving();
+        assert_eq!(places_of_listeners(&pool), before);
+    }
+
+    #[tokio::test]
+    async fn a_listener_tries_the_nodes_in_the_order_of_the_hash_that_all_languages_share() {
+        let (pool, _) = pool(6);
+        let mut tried = Tried::default();
+        let order: Vec<_> = (0..6).map(|_| pool.pick(&mut tried, Some("anna")).place).collect();
+        // Python's hashlib gives this order.
+        assert_eq!(order, [2, 4, 5, 1, 3, 0]);
     }
 
     #[test]

@@ -2,13 +2,12 @@
 //!
 //! | | never sent, node unusable | node drains | rejected before work | answer lost | refused |
 //! |---|---|---|---|---|---|
-//! | Claim | retry | retry | retry after its delay | no | no |
-//! | BuildSlate, Score and reads | retry | retry | retry after its delay | retry | no |
+//! | slates, scores and reads | retry | retry | retry after its delay | retry | no |
 //! | Report and Reverse: one effect per token and kind | retry | retry | retry after its delay | retry | no |
 //! | campaign writes: one effect per request id | retry | retry | retry after its delay | retry | no |
 //! | writes without a request id | retry | retry | retry after its delay | no | no |
 //!
-//! A campaign that one node has no room for is offered to each of the others once.
+//! A campaign that one node has no room for is sent to each of the others once.
 
 use std::{error::Error, io, iter::successors, time::Duration};
 
@@ -18,10 +17,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::home::OtherCluster;
-use andante_api::{
-    DOMAIN, reason,
-    v1::{Coverage, MissingReason},
-};
+use andante_api::{DOMAIN, reason};
 
 /// Waits between attempts, and between probes of a failing node.
 pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
@@ -29,11 +25,9 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duratio
 /// Kinds of calls by what a repeated one does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A request for offers. It changes nothing.
+    /// A request for scores. It changes nothing.
     Scoring,
-    /// A claim. It hands out tokens, and the node may wait for an allowance first.
-    Claiming,
-    /// A finished slate. It is like a claim, but only the reply that is played can bill.
+    /// A finished slate. The node may wait for an allowance, and hands out tokens. Only the reply that is played can bill.
     Building,
     /// Changes nothing.
     Read,
@@ -48,12 +42,12 @@ pub(super) enum Kind {
 impl Kind {
     /// Whether a call without an answer may have changed something.
     pub(super) fn writes(self) -> bool {
-        matches!(self, Self::Claiming | Self::Building | Self::Once | Self::Write | Self::Patient)
+        matches!(self, Self::Building | Self::Once | Self::Write | Self::Patient)
     }
 
     /// Whether a listener waits for the call. These calls are so frequent that their retries need a [`Budget`].
     pub(super) fn serves_listener(self) -> bool {
-        matches!(self, Self::Scoring | Self::Claiming | Self::Building)
+        matches!(self, Self::Scoring | Self::Building)
     }
 }
 
@@ -119,7 +113,7 @@ impl Failure {
         match self {
             Self::NotSent | Self::Unusable | Self::Draining | Self::Full | Self::Busy(_) => true,
             Self::Unknown(_) => match kind {
-                Kind::Claiming | Kind::Once => false,
+                Kind::Once => false,
                 Kind::Scoring | Kind::Building | Kind::Read | Kind::Write | Kind::Patient => true,
             },
             Self::Final => false,
@@ -154,23 +148,7 @@ fn is_about_tls(cause: &(dyn Error + 'static)) -> bool {
     cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::InvalidData)
 }
 
-/// How long to wait before a retry of a score whose reply lacks shards; `None`: a retry can't help in time, or adds to an
-/// overload. `backoff` is for shards without a leader: an election takes some milliseconds.
-pub(super) fn wait_for_missing(coverage: &Coverage, backoff: Duration) -> Option<Duration> {
-    let mut wait = Duration::ZERO;
-    for missing in &coverage.missing {
-        match missing.reason() {
-            // Another node may have these shards now.
-            MissingReason::Catalog | MissingReason::Unreachable => {}
-            MissingReason::NoLeader => wait = backoff,
-            // No time is left, the node is overloaded, or the reason is newer than this client.
-            MissingReason::Deadline | MissingReason::Overloaded | MissingReason::Unspecified => return None,
-        }
-    }
-    (!coverage.missing.is_empty()).then_some(wait)
-}
-
-/// Bounds the retries of scores and claims. During a long outage of some nodes, retries must not multiply the load of
+/// Bounds the retries of scores and slates. During a long outage of some nodes, retries must not multiply the load of
 /// the others.
 #[derive(Debug)]
 pub(super) struct Budget {
@@ -218,7 +196,6 @@ mod tests {
     use tonic_types::ErrorDetails;
 
     use super::*;
-    use andante_api::v1::MissingShard;
 
     fn server_error(code: Code, reason: &str, after_ms: Option<u64>) -> Status {
         let mut details = ErrorDetails::with_error_info(reason, DOMAIN, HashMap::new());
@@ -240,7 +217,7 @@ mod tests {
         let yes = (true, true);
         let repeatable = (false, true);
         let never = (false, false);
-        // Status, its failure, whether a retry is allowed: of claims, of idempotent calls.
+        // Status, its failure, whether a retry is allowed: of writes that count each time, of idempotent calls.
         let table = [
             (caused(Code::Unavailable, tonic::ConnectError(refused.into())), Failure::NotSent, yes),
             (caused(Code::Unavailable, tonic::ConnectError(plain.into())), Failure::Unusable, yes),
@@ -275,13 +252,13 @@ mod tests {
             (Status::permission_denied("not for you"), Failure::Final, never),
             (Status::unimplemented("what"), Failure::Final, never),
         ];
-        for (status, failure, (placing, repeatable)) in table {
+        for (status, failure, (once, repeatable)) in table {
             let seen = Failure::of(&status);
             assert_eq!(seen, failure, "{status:?}");
-            assert_eq!([Kind::Claiming, Kind::Once].map(|kind| seen.allows_retry(kind)), [placing; 2], "{status:?}");
+            assert_eq!(seen.allows_retry(Kind::Once), once, "{status:?}");
             assert_eq!(
-                [Kind::Scoring, Kind::Read, Kind::Write].map(|kind| seen.allows_retry(kind)),
-                [repeatable; 3],
+                [Kind::Scoring, Kind::Building, Kind::Read, Kind::Write].map(|kind| seen.allows_retry(kind)),
+                [repeatable; 4],
                 "{status:?}"
             );
         }
@@ -293,28 +270,6 @@ mod tests {
         details.set_error_info(reason::DRAINING, "another.domain", HashMap::new());
         let status = Status::with_error_details(Code::Unavailable, "text", details);
         assert_eq!(Failure::of(&status), Failure::Unknown(None));
-    }
-
-    #[test]
-    fn an_incomplete_reply_is_retried_only_where_that_can_help() {
-        use MissingReason as R;
-        let coverage = |reasons: &[R]| Coverage {
-            missing: reasons.iter().map(|r| MissingShard { shard: 1, reason: *r as i32 }).collect(),
-            ..Coverage::default()
-        };
-        let backoff = Duration::from_millis(5);
-        let table: [(&[R], Option<Duration>); 7] = [
-            (&[], None),
-            (&[R::Catalog], Some(Duration::ZERO)),
-            (&[R::Unreachable], Some(Duration::ZERO)),
-            (&[R::Catalog, R::NoLeader], Some(backoff)),
-            (&[R::NoLeader, R::Overloaded], None),
-            (&[R::Deadline], None),
-            (&[R::Unspecified], None),
-        ];
-        for (reasons, expected) in table {
-            assert_eq!(wait_for_missing(&coverage(reasons), backoff), expected, "{reasons:?}");
-        }
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! The calls of a ranker, with one listener's history.
 
-use andante_api::v1::{ClaimResult, Offer, PromotionHistory};
+use andante_api::v1::PromotionHistory;
 use andante_macros::boxed;
 
-use super::{CallError, ClaimOptions, Client, History, HoldOut, RankRequest, Ranking, Slate};
+use super::{Client, History, HoldOut, RankRequest, Scores, Slate};
 
-/// Makes the calls of [`Client`] for one listener. Each request and each claim carries the listener's promotions, so that
+/// Makes the calls of [`Client`] for one listener. Each request carries the listener's promotions, so that
 /// any node can apply the frequency caps. The history also sets `promoted_recently`, and adds to `skipped_track_ids`.
 #[derive(Debug, Clone, Copy)]
 pub struct WithHistory<'a> {
@@ -39,23 +39,16 @@ impl WithHistory<'_> {
         self.client.build_own_slate_with(&self.completed(request), size, pinned, hold_out, self.promotions()).await
     }
 
-    /// See [`Client::rank`].
-    ///
-    /// # Errors
-    /// The same as without a history.
-    #[boxed]
-    pub async fn rank(&self, request: &RankRequest) -> Result<Ranking, CallError> {
-        self.client.rank_with(&self.completed(request), self.promotions()).await
-    }
-
-    /// See [`Client::claim_offers`].
-    ///
-    /// # Errors
-    /// The same as without a history.
-    #[boxed]
-    pub async fn claim_offers(&self, offers: &[Offer], options: ClaimOptions) -> Result<Vec<ClaimResult>, CallError> {
-        let options = ClaimOptions { promoted_recently: self.history.promoted_recently(), ..options };
-        self.client.claim_offers_with(offers, options, self.promotions()).await
+    /// See [`Client::build_scored_slate`].
+    pub async fn build_scored_slate(
+        &self,
+        request: &RankRequest,
+        mut rank: impl FnMut(&Scores) -> Vec<String> + Send,
+        pinned: &[&str],
+        hold_out: &HoldOut,
+    ) -> Slate {
+        let request = self.completed(request);
+        self.client.build_scored_slate_with(&request, &mut rank, pinned, hold_out, self.promotions()).await
     }
 
     fn completed(&self, request: &RankRequest) -> RankRequest {

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{BuildSlateRequest, DeleteCampaignRequest, Offer, OutcomeStatus, Placement};
-use andante_client::{BatcherConfig, CallError, Client, ClientConfig, OutcomeBatcher};
+use andante_api::v1::{BuildSlateResponse, DeleteCampaignRequest, OutcomeStatus, Placement};
+use andante_client::{BatcherConfig, CallError, Client, OutcomeBatcher};
 use andante_cluster::env::{Clock as _, SystemClock};
 use anyhow::bail;
 use futures::{StreamExt as _, stream};
@@ -14,10 +14,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Mix, Options, Progress,
-    report::{ClaimFigures, Latency, Trial},
+    report::{Latency, Trial},
 };
 use crate::{
-    load::{Claims, Flow, Scores, at_rate, best_offers, claim_request, open_loop, relevances},
+    load::{Slates, at_rate, open_loop},
     verify::{Event, MIN_STREAM_MS},
 };
 
@@ -59,8 +59,7 @@ struct Measurement {
 }
 
 struct Counts {
-    scores: Scores,
-    claims: Claims,
+    slates: Slates,
     billed: u64,
     micros_by_second: Vec<Histogram<u64>>,
 }
@@ -72,10 +71,8 @@ impl Load {
     /// The configuration is invalid, or the campaigns cannot be created.
     pub async fn prepare(options: &Options) -> anyhow::Result<Self> {
         let Options { client, connections, mix, length, warm_up, .. } = options;
-        // A retried score would count as one request and cost as much as two.
-        let config = ClientConfig { accepts_incomplete: true, ..client.clone() };
         let connect = |_| {
-            let client = Client::production(config.clone())?;
+            let client = Client::production(client.clone())?;
             anyhow::Ok(Connection { outcomes: OutcomeBatcher::new(client.clone(), BatcherConfig::default()), client })
         };
         let connections = (0..*connections).map(connect).collect::<anyhow::Result<_>>()?;
@@ -96,8 +93,7 @@ impl Load {
     pub async fn measure(&self, rate_per_s: f64, tell: &(dyn Fn(Progress<'_>) + Sync)) -> anyhow::Result<Trial> {
         tell(Progress::Measuring(rate_per_s));
         let micros_by_second = vec![Histogram::new(2)?; self.length.as_secs_f64().ceil() as usize];
-        let counts =
-            Mutex::new(Counts { scores: Scores::default(), claims: Claims::default(), billed: 0, micros_by_second });
+        let counts = Mutex::new(Counts { slates: Slates::default(), billed: 0, micros_by_second });
         let now = Instant::now();
         let start = now + self.warm_up;
         let end = now + self.warm_up + self.length;
@@ -115,25 +111,23 @@ impl Load {
         sending?;
         let cpu_after = self.cpu_micros().await;
 
-        let Counts { scores, claims, billed, micros_by_second } = &*measurement.counts.lock();
-        let sent = scores.sent();
+        let Counts { slates, billed, micros_by_second } = &*measurement.counts.lock();
+        let sent = slates.sent();
         let cpu_micros = cpu_before.zip(cpu_after).and_then(|(before, after)| after.checked_sub(before));
-        let claim_errors = claims.errors.iter().map(|(error, count)| (format!("claim: {error}"), *count));
         let trial = Trial {
             rate_per_s,
             sent,
             shed: schedule.filter(|due| *due >= start).count() as u64 - sent,
-            answered: scores.answered,
-            failed: scores.failed,
-            incomplete: scores.incomplete,
-            offers: scores.offers,
-            claims: (self.mix.flow == Flow::Offers).then(|| ClaimFigures::of(claims)),
-            placements: claims.placements,
+            answered: slates.answered,
+            failed: slates.failed,
+            incomplete: slates.incomplete,
+            refused_by_status: slates.refused_by_status.clone(),
+            placements: slates.placements,
             billed: *billed,
-            latency: Latency::of(&scores.latency_micros),
+            latency: Latency::of(&slates.latency_micros),
             by_second: micros_by_second.iter().map(Latency::of).collect(),
             cpu_micros_per_request: cpu_micros.filter(|_| sent > 0).map(|micros| micros as f64 / sent as f64),
-            errors: scores.errors.clone().into_iter().chain(claim_errors).collect(),
+            errors: slates.errors.clone(),
         };
         tell(Progress::Measured(&trial));
         Ok(trial)
@@ -166,21 +160,10 @@ impl Measurement {
     async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
         let Connection { client, outcomes } = &self.connections[number as usize % self.connections.len()];
         let request = self.mix.request(number);
-        let placements = if self.mix.flow == Flow::Slate {
-            let result = client.request_slate(&BuildSlateRequest::like(request)).await;
-            self.count(due, &result, |counts, reply, latency| {
-                counts.scores.add_slate(reply, latency);
-                counts.claims.add_slate(reply);
-            });
-            result.into_iter().flat_map(|reply| reply.tracks).filter_map(|track| track.placement).collect()
-        } else {
-            let relevances = relevances(&request);
-            let result = client.score(request).await;
-            self.count(due, &result, |counts, reply, latency| counts.scores.add_reply(reply, latency));
-            let Ok(reply) = result else { return Ok(()) };
-            let chosen = best_offers(&relevances, reply.offers, self.mix.placements as usize);
-            if chosen.is_empty() { Vec::new() } else { self.claim(client, &chosen, due >= self.start).await }
-        };
+        let result = self.mix.flow.slate(client, &request).await;
+        self.count(due, &result);
+        let placements =
+            result.into_iter().flat_map(|reply| reply.tracks).filter_map(|track| track.placement).collect();
         let billed = report(outcomes, &self.mix, number, placements).await;
         if due >= self.start {
             self.counts.lock().billed += billed;
@@ -189,35 +172,17 @@ impl Measurement {
     }
 
     /// Counts a request that has just ended, unless it belongs to the warm-up.
-    fn count<Reply>(
-        &self,
-        due: Instant,
-        result: &Result<Reply, CallError>,
-        add: impl FnOnce(&mut Counts, &Reply, Duration),
-    ) {
+    fn count(&self, due: Instant, result: &Result<BuildSlateResponse, CallError>) {
         let latency = due.elapsed();
         match result {
             _ if due < self.start => {}
             Ok(reply) => {
                 let mut counts = self.counts.lock();
-                add(&mut counts, reply, latency);
+                counts.slates.add_reply(reply, latency);
                 counts.micros_by_second[(due - self.start).as_secs() as usize] += latency.as_micros() as u64;
             }
-            Err(error) => self.counts.lock().scores.add_failure(error),
+            Err(error) => self.counts.lock().slates.add_failure(error),
         }
-    }
-
-    /// Claims offers and returns their placements.
-    async fn claim(&self, client: &Client, offers: &[Offer], is_counted: bool) -> Vec<Placement> {
-        let started = Instant::now();
-        let result = client.claim(claim_request(offers)).await;
-        let latency = started.elapsed();
-        match &result {
-            _ if !is_counted => {}
-            Ok(reply) => self.counts.lock().claims.add_reply(reply, latency),
-            Err(error) => self.counts.lock().claims.add_failure(error),
-        }
-        result.into_iter().flat_map(|reply| reply.results).filter_map(|result| result.placement).collect()
     }
 }
 
@@ -227,7 +192,7 @@ async fn report(outcomes: &OutcomeBatcher, mix: &Mix, number: u64, placements: V
     let mut receipts = Vec::new();
     for (slot, placement) in placements.into_iter().enumerate() {
         // The reported placements are spread evenly. With a share of 0.5, every second one is reported.
-        let position = (number * u64::from(mix.placements) + slot as u64) as f64;
+        let position = (number + slot as u64) as f64;
         let bills = ((position + 1.0) * mix.reported).floor() > (position * mix.reported).floor();
         let event = Event::end_of_play(if bills { MIN_STREAM_MS } else { SKIPPED_AFTER_MS });
         // A cluster that cannot keep up with the reports shows in the number of billed plays.

@@ -1,6 +1,6 @@
 //! The campaigns and requests of a benchmark, from a seed.
 
-use andante_api::v1::{BillableKind, CampaignSpec, ScoreRequest};
+use andante_api::v1::{BillableKind, BuildSlateRequest, CampaignSpec};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use crate::load::{Flow, Lists};
@@ -34,8 +34,6 @@ pub struct Mix {
     pub flow: Flow,
     /// The form of a request's candidates.
     pub lists: Lists,
-    /// The most offers that a request claims. A finished slate ignores this.
-    pub placements: u32,
     /// The slate length that a request states.
     pub slate_length: u32,
     /// Share of the placements that are reported as billable streams.
@@ -57,7 +55,6 @@ impl Mix {
             promoted: 20,
             flow,
             lists: Lists::Packed,
-            placements: 5,
             slate_length: 10,
             reported: 0.5,
             name,
@@ -91,7 +88,7 @@ impl Mix {
     }
 
     /// The request with this number. The same number always gives the same request.
-    pub fn request(&self, number: u64) -> ScoreRequest {
+    pub fn request(&self, number: u64) -> BuildSlateRequest {
         let mut rng = StdRng::seed_from_u64(self.seed ^ number.wrapping_mul(SPREAD));
         let mut promoted: Vec<usize> = Vec::with_capacity(self.promoted);
         while promoted.len() < self.promoted {
@@ -106,11 +103,10 @@ impl Mix {
         let others = tracks.len()..self.candidates;
         tracks.extend(others.map(|_| format!("other-{:07}", rng.random_range(0..OTHER_TRACKS))));
         let candidates = self.lists.request(tracks.into_iter().map(|track| (track, 0.5 + rng.random::<f64>())));
-        ScoreRequest {
+        BuildSlateRequest {
             listener_id: format!("listener-{}", rng.random_range(0..LISTENERS)),
             surface: SURFACES[rng.random_range(0..SURFACES.len())].into(),
             market: MARKETS[rng.random_range(0..MARKETS.len())].into(),
-            offers: self.flow == Flow::Offers,
             slate_length: self.slate_length,
             ..candidates
         }
@@ -139,7 +135,7 @@ mod tests {
 
     #[test]
     fn both_flows_ask_for_the_same_candidates() {
-        let [offers, slate] = [Flow::Offers, Flow::Slate].map(|flow| Mix::standard("b", flow).request(3));
-        assert_eq!(offers, ScoreRequest { offers: true, ..slate });
+        let [scores, slate] = [Flow::Scores, Flow::Slate].map(|flow| Mix::standard("b", flow).request(3));
+        assert_eq!(scores, slate);
     }
 }

@@ -1,8 +1,8 @@
 //! Measures how many requests a cluster answers, how quickly, and for how much CPU time.
 //!
 //! Requests are sent at a constant rate, whether or not earlier ones have been answered. A latency counts from the
-//! moment at which its request was due, so a stall of the cluster shows in every request that it delayed. The
-//! latency of a claim counts from the reply with its offers.
+//! moment at which its request was due, so a stall of the cluster shows in every request that it delayed. If a
+//! slate takes two calls, its latency covers both.
 
 mod load;
 mod mix;
@@ -18,7 +18,7 @@ use andante_client::{Client, ClientConfig};
 pub use load::Load;
 pub use mix::Mix;
 pub use plot::plot;
-pub use report::{ClaimFigures, Latency, Report, Trial};
+pub use report::{Latency, Report, Trial};
 pub use search::highest_rate;
 
 /// The owner of the benchmark's campaigns.
@@ -27,7 +27,7 @@ const OWNER: &str = "andante-bench";
 /// What to measure.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The nodes, and how to reach them. Its deadlines for scores and claims limit the latencies.
+    /// The nodes, and how to reach them. Its deadline for slates limits the latencies.
     pub client: ClientConfig,
     /// Connections to each node.
     pub connections: usize,

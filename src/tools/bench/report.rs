@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use super::Options;
-use crate::load::{Claims, Flow, Lists};
+use crate::load::{Flow, Lists};
 
 /// The latencies of many calls.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -31,36 +31,6 @@ impl Latency {
     }
 }
 
-/// The claims of one measurement.
-#[derive(Debug, Clone, Serialize)]
-pub struct ClaimFigures {
-    /// Calls with an answer in time.
-    pub answered: u64,
-    /// Calls that ended with an error or timed out.
-    pub failed: u64,
-    /// Quotes in the answered calls.
-    pub quotes: u64,
-    /// Quotes that got no placement.
-    pub refused: u64,
-    /// The number of those quotes that got each status.
-    pub refused_by_status: BTreeMap<&'static str, u64>,
-    /// The latencies of the answered calls.
-    pub latency: Latency,
-}
-
-impl ClaimFigures {
-    pub(super) fn of(claims: &Claims) -> Self {
-        Self {
-            answered: claims.answered,
-            failed: claims.failed,
-            quotes: claims.quotes(),
-            refused: claims.refused(),
-            refused_by_status: claims.refused_by_status.clone(),
-            latency: Latency::of(&claims.latency_micros),
-        }
-    }
-}
-
 /// One measurement at a constant rate.
 #[derive(Debug, Clone, Serialize)]
 pub struct Trial {
@@ -76,11 +46,9 @@ pub struct Trial {
     pub failed: u64,
     /// Answers that lacked shards.
     pub incomplete: u64,
-    /// Offers in all answers.
-    pub offers: u64,
-    /// The claims, if the requests asked for offers.
-    pub claims: Option<ClaimFigures>,
-    /// Placements in all answers to requests and claims.
+    /// The number of promotions that got no token with each status.
+    pub refused_by_status: BTreeMap<&'static str, u64>,
+    /// Placements in all answers.
     pub placements: u64,
     /// Placements whose outcome was reported and billed.
     pub billed: u64,
@@ -88,27 +56,21 @@ pub struct Trial {
     pub latency: Latency,
     /// The latencies for each second of the measurement.
     pub by_second: Vec<Latency>,
-    /// CPU time of all nodes together, per request including its claim and outcomes. `None` if a node does not report
-    /// it.
+    /// CPU time of all nodes together, per request including its outcomes. `None` if a node does not report it.
     pub cpu_micros_per_request: Option<f64>,
     /// How often each of the first few error messages occurred.
     pub errors: BTreeMap<String, u64>,
 }
 
 impl Trial {
-    /// Requests that were not sent, or whose score or claim failed.
+    /// Requests that were not sent, or that failed.
     pub fn unanswered(&self) -> u64 {
-        self.shed + self.failed + self.claims.as_ref().map_or(0, |claims| claims.failed)
-    }
-
-    /// The 99th percentile of the scores' latency or of the claims' latency, whichever is higher.
-    pub fn p99_micros(&self) -> u64 {
-        self.latency.p99_micros.max(self.claims.as_ref().map_or(0, |claims| claims.latency.p99_micros))
+        self.shed + self.failed
     }
 
     /// Whether the cluster keeps up with the rate: all calls are answered, and 99 % of them within a time.
     pub fn holds(&self, p99_max: Duration) -> bool {
-        u128::from(self.p99_micros()) <= p99_max.as_micros() && self.answered > 0 && self.unanswered() == 0
+        u128::from(self.latency.p99_micros) <= p99_max.as_micros() && self.answered > 0 && self.unanswered() == 0
     }
 }
 
@@ -132,13 +94,8 @@ impl fmt::Display for Trial {
             f,
             "latency     median {p50}, 90 % within {p90}, 99 % within {p99}, 99.9 % within {p999}, longest {max}"
         )?;
-        if let Some(ClaimFigures { answered, failed, quotes, refused, refused_by_status, latency }) = &self.claims {
-            writeln!(f, "offers      {}, of which {quotes} were claimed and {refused} of those refused", self.offers)?;
-            for (status, count) in refused_by_status {
-                writeln!(f, "            {count} refused with {status}")?;
-            }
-            let [p50, p99] = [latency.p50_micros, latency.p99_micros].map(ms);
-            writeln!(f, "claims      {answered} answered, {failed} failed; median {p50}, 99 % within {p99}")?;
+        for (status, count) in &self.refused_by_status {
+            writeln!(f, "refused     {count} promotions with {status}")?;
         }
         write!(f, "placements  {}, of which {} were billed", self.placements, self.billed)?;
         if let Some(micros) = self.cpu_micros_per_request {
@@ -180,7 +137,7 @@ impl Report {
         Self { flow, lists, result: result.cloned(), p99_max_micros, campaigns_left, trials }
     }
 
-    /// Whether the cluster answered every request and claim. In a search, one rate at which it did is enough.
+    /// Whether the cluster answered every request. In a search, one rate at which it did is enough.
     pub fn is_ok(&self) -> bool {
         self.result.as_ref().is_some_and(|trial| trial.answered > 0 && trial.unanswered() == 0)
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{
     demo::{DEFAULT_REQUESTS_PER_S, Flight, load::Load, profile, traffic::Day},
-    load::{Scores, at_rate},
+    load::{Slates, at_rate},
     verify::MeteredClient,
 };
 
@@ -70,9 +70,9 @@ pub(super) async fn measure(client: &mut MeteredClient, seed: u64, rates_per_s: 
     let judging = async {
         for stage in &stages {
             sleep_until(stage.measured_from).await;
-            load.played.lock().scores = Scores::default();
+            load.played.lock().slates = Slates::default();
             sleep_until(stage.end).await;
-            if !passes(&load.played.lock().scores, stage.rate_per_s) {
+            if !passes(&load.played.lock().slates, stage.rate_per_s) {
                 break;
             }
             requests_per_s = stage.rate_per_s;
@@ -109,14 +109,14 @@ fn peak_per_s(rate_per_s: u64) -> f64 {
 }
 
 /// Whether the replies of a stage came quickly and almost completely.
-fn passes(scores: &Scores, rate_per_s: u64) -> bool {
-    let median = Duration::from_micros(scores.latency_micros.value_at_quantile(0.5));
-    median <= MEDIAN_MAX && scores.answered as f64 >= ANSWERED_SHARE_MIN * peak_per_s(rate_per_s) * STAGE.as_secs_f64()
+fn passes(slates: &Slates, rate_per_s: u64) -> bool {
+    let median = Duration::from_micros(slates.latency_micros.value_at_quantile(0.5));
+    median <= MEDIAN_MAX && slates.answered as f64 >= ANSWERED_SHARE_MIN * peak_per_s(rate_per_s) * STAGE.as_secs_f64()
 }
 
 #[cfg(test)]
 mod tests {
-    use andante_api::v1::ScoreResponse;
+    use andante_api::v1::BuildSlateResponse;
 
     use super::*;
 
@@ -125,9 +125,9 @@ mod tests {
         // A stage for 1,000 requests per second sends about 1,230 requests.
         for (replies, micros, expected) in [(1_200, 900, true), (1_200, 2_000, false), (600, 900, false), (0, 0, false)]
         {
-            let mut scores = Scores::default();
-            (0..replies).for_each(|_| scores.add_reply(&ScoreResponse::default(), Duration::from_micros(micros)));
-            assert_eq!(passes(&scores, 1_000), expected, "{replies} replies after {micros} us");
+            let mut slates = Slates::default();
+            (0..replies).for_each(|_| slates.add_reply(&BuildSlateResponse::default(), Duration::from_micros(micros)));
+            assert_eq!(passes(&slates, 1_000), expected, "{replies} replies after {micros} us");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::{BuildSlateRequest, CampaignSpec, Offer, OutcomeStatus, Placement};
+use andante_api::v1::{CampaignSpec, OutcomeStatus, Placement};
 use andante_client::{BatcherConfig, CallError, OutcomeBatcher, Reported};
 use andante_cluster::env::{Clock as _, SystemClock};
 use futures::future::try_join_all;
@@ -24,16 +24,14 @@ use crate::{
         outcomes::{self, Step},
         traffic::{Change, Day, billable_share},
     },
-    load::{Claims, Scores, claim_request, open_loop},
+    load::{Flow, Slates, open_loop},
     verify::{Event, EventResult, Findings, MeteredClient, Tally},
 };
 
-/// Maximum number of concurrent score calls.
-const SCORES_IN_FLIGHT_MAX: usize = 48;
-/// Maximum number of concurrent calls for slates. It is higher, because such a call may wait for an allowance.
-const SLATES_IN_FLIGHT_MAX: usize = 192;
-/// One request in this many takes offers and claims them, as a ranker with rules of its own does.
-const OFFERS_ONE_IN: u64 = 4;
+/// Maximum number of concurrent requests for slates. Each of them may wait for an allowance.
+const SLATES_IN_FLIGHT_MAX: usize = 240;
+/// One request in this many gets the scores and proposes a slate, as a ranker with a model of its own does.
+const SCORES_ONE_IN: u64 = 4;
 /// Maximum number of requests that wait for their turn, for a reply or for the outcomes of their placements.
 const REQUESTS_IN_FLIGHT_MAX: usize = 20_000;
 /// A request that cannot be sent within this time after it was due is dropped, so a slow machine does not make the day
@@ -64,9 +62,10 @@ pub(super) struct Sample {
 /// What a day has counted so far.
 #[derive(Default)]
 pub(super) struct Played {
-    pub(super) scores: Scores,
-    pub(super) claims: Claims,
-    /// Score requests and claims that had to be retried.
+    pub(super) slates: Slates,
+    /// The placements of the slates that the ranker has proposed with the scores.
+    pub(super) proposed_placements: u64,
+    /// Requests that had to be retried.
     pub(super) retried: u64,
     pub(super) samples: Vec<Sample>,
     /// One tally per campaign.
@@ -77,8 +76,6 @@ pub(super) struct Played {
     pub(super) released_tokens: Vec<Vec<u8>>,
     /// The money billed for the placements of each of the [`SLICES`].
     pub(super) spend_micros: Vec<u64>,
-    /// The offers that only protect a track.
-    pub(super) protections: u64,
     /// The summed listener cost of all slates.
     pub(super) listener_cost: f64,
     /// The billed plays of tracks that a boost has moved into their slate, and the plays that campaigns' tracks have lost
@@ -96,7 +93,7 @@ pub(super) struct Played {
 
 impl Played {
     fn add_failure(&mut self, number: u64, error: &CallError) {
-        self.scores.add_failure(error);
+        self.slates.add_failure(error);
         self.findings.note(format!("request {number} failed: {error}"));
     }
 
@@ -129,14 +126,6 @@ fn may_have_passed(time_ms: u64) -> bool {
     SystemClock::default().now_ms() + EXPIRY_MARGIN_MS >= time_ms
 }
 
-/// The offers of one reply.
-struct Chosen {
-    /// The paid offers, each of which moves its track into the slate.
-    offers: Vec<Offer>,
-    protections: Vec<Offer>,
-    expire_ms: u64,
-}
-
 /// The request source of a day.
 pub(super) struct Load {
     day: Arc<Day>,
@@ -144,7 +133,6 @@ pub(super) struct Load {
     flight: Flight,
     client: MeteredClient,
     outcomes: OutcomeBatcher,
-    scoring: Semaphore,
     building: Semaphore,
     progress: Arc<Progress>,
     pub(super) played: Mutex<Played>,
@@ -157,7 +145,6 @@ impl Load {
         Arc::new(Self {
             campaigns: day.positions(),
             outcomes: OutcomeBatcher::new(client.inner().clone(), batches),
-            scoring: Semaphore::new(SCORES_IN_FLIGHT_MAX),
             building: Semaphore::new(SLATES_IN_FLIGHT_MAX),
             played: Mutex::new(Played { tallies: day.tallies(), spend_micros: vec![0; SLICES], ..Played::default() }),
             day,
@@ -178,11 +165,7 @@ impl Load {
     }
 
     async fn send(self: Arc<Self>, number: u64, due: Instant) -> anyhow::Result<()> {
-        let promoted = if number.is_multiple_of(OFFERS_ONE_IN) {
-            self.score_and_claim(number, due).await
-        } else {
-            self.build_slate(number, due).await
-        };
+        let promoted = self.build_slate(number, due).await;
         self.progress.requests.fetch_max(number + 1, Ordering::Relaxed);
         let Some((placements, change)) = promoted else { return Ok(()) };
         // The outcomes depend only on the seed and the request, so that a seed repeats them.
@@ -200,10 +183,10 @@ impl Load {
     }
 
     /// Waits for a request's turn. Returns `None` if it is too late for the request.
-    async fn turn<'a>(&self, places: &'a Semaphore, due: Instant) -> Option<SemaphorePermit<'a>> {
+    async fn turn(&self, due: Instant) -> Option<SemaphorePermit<'_>> {
         // No campaign delivers after the end of its flight.
         let latest = (due + LATE_MAX).min(self.flight.at(1.0));
-        timeout_at(latest, places.acquire()).await.ok()?.ok().filter(|_| Instant::now() <= latest)
+        timeout_at(latest, self.building.acquire()).await.ok()?.ok().filter(|_| Instant::now() <= latest)
     }
 
     fn spec_of(&self, campaign: &str) -> Option<&CampaignSpec> {
@@ -211,77 +194,28 @@ impl Load {
     }
 
     async fn build_slate(&self, number: u64, due: Instant) -> Option<(Vec<Placement>, Change)> {
-        let _permit = self.turn(&self.building, due).await?;
+        let _permit = self.turn(due).await?;
         let mut client = self.client.clone();
-        let request = self.day.score_request(number);
-        let answer = client.slate_with_retries(&BuildSlateRequest::like(request.clone())).await;
+        let request = self.day.slate_request(number);
+        let flow = if number.is_multiple_of(SCORES_ONE_IN) { Flow::Scores } else { Flow::Slate };
+        let answer = client.slate_with_retries(flow, &request).await;
         let mut played = self.played.lock();
         played.retried += u64::from(client.retries > self.client.retries);
         let (reply, latency) = answer.inspect_err(|error| played.add_failure(number, error)).ok()?;
-        played.scores.add_slate(&reply, latency);
-        played.claims.add_slate(&reply);
+        played.slates.add_reply(&reply, latency);
+        if flow == Flow::Scores {
+            played.proposed_placements += reply.placements().count() as u64;
+        }
         played.samples.push(Sample { at: self.flight.share_at(due), latency });
         played.findings.check_slate(&request, &reply, |name| self.spec_of(name));
         let positions: Vec<u32> = reply.tracks.iter().map(|track| track.candidate).collect();
         Some((reply.placements().cloned().collect(), self.day.change_to(number, &positions)))
     }
 
-    async fn score_and_claim(&self, number: u64, due: Instant) -> Option<(Vec<Placement>, Change)> {
-        let chosen = self.score(number, due).await.filter(|chosen| !chosen.offers.is_empty())?;
-        let placements = self.claim(number, &chosen).await;
-        let is_placed = |offer: &&Offer| placements.iter().any(|placement| placement.track_id == offer.track_id);
-        let boosts = chosen.offers.iter().filter(is_placed).chain(&chosen.protections);
-        let change = self.day.change(number, boosts.map(|offer| (offer.candidate, offer.score)));
-        Some((placements, change))
-    }
-
-    async fn score(&self, number: u64, due: Instant) -> Option<Chosen> {
-        let _permit = self.turn(&self.scoring, due).await?;
-        let mut client = self.client.clone();
-        let request = self.day.score_request(number);
-        let answer = client.score_with_retries(request.clone()).await;
-        let mut played = self.played.lock();
-        played.retried += u64::from(client.retries > self.client.retries);
-        match answer {
-            Ok((reply, latency)) => {
-                played.scores.add_reply(&reply, latency);
-                played.samples.push(Sample { at: self.flight.share_at(due), latency });
-                played.findings.check_offers(&request, &reply, |name| self.spec_of(name));
-                let (protections, offers): (Vec<_>, _) = reply.offers.into_iter().partition(|offer| offer.protects);
-                played.protections += protections.len() as u64;
-                Some(Chosen { offers, protections, expire_ms: reply.offers_expire_ms })
-            }
-            Err(error) => {
-                played.add_failure(number, &error);
-                None
-            }
-        }
-    }
-
-    /// Claims the chosen offers and returns their placements. A claim may wait for an allowance, so it does not count
-    /// toward the limit of concurrent scores.
-    async fn claim(&self, number: u64, chosen: &Chosen) -> Vec<Placement> {
-        let mut client = self.client.clone();
-        let answer = client.claim_with_retries(claim_request(&chosen.offers)).await;
-        let mut played = self.played.lock();
-        played.retried += u64::from(client.retries > self.client.retries);
-        match answer {
-            Ok((reply, latency)) => {
-                played.claims.add_reply(&reply, latency);
-                played.findings.check_claims(&chosen.offers, reply.results, may_have_passed(chosen.expire_ms))
-            }
-            Err(error) => {
-                played.claims.add_failure(&error);
-                played.findings.note(format!("the claim of request {number} failed: {error}"));
-                Vec::new()
-            }
-        }
-    }
-
     /// Reports the events of a placement that was made at the share `at` of the day. Each event is sent only after the
     /// previous one has a final result. A placement is a gain if its track would not have been in the slate without it.
     async fn listen(&self, (placement, is_gain): (Placement, bool), at: f64, steps: Vec<Step>) -> anyhow::Result<()> {
-        // The checks of the offer and the claim have already counted an unknown campaign as a wrong answer.
+        // The check of the slate has already counted an unknown campaign as a wrong answer.
         let Some(&campaign) = self.campaigns.get(&placement.campaign) else { return Ok(()) };
         self.played.lock().tallies[campaign].placed += 1;
         for Step { after_ms, event } in steps {

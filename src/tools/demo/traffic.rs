@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{demo::profile, load::Lists, slate, verify::Tally};
-use andante_api::v1::{BillableKind, CampaignSpec, ScoreRequest};
+use andante_api::v1::{BillableKind, BuildSlateRequest, CampaignSpec};
 use andante_campaign::limits::BOOST_CAP_DEFAULT;
 
 /// Campaigns of a day with many requests.
@@ -78,9 +78,9 @@ impl Request {
         self.candidates[position as usize].1.into()
     }
 
-    /// The positions of the slate's candidates with these boosts.
-    fn slate(&self, boosts: impl IntoIterator<Item = slate::Boost>) -> Vec<u32> {
-        slate::best(self.candidates.iter().map(|(_, relevance)| f64::from(*relevance)), SLATE, boosts)
+    /// The positions of the slate's candidates without promotion.
+    fn slate(&self) -> Vec<u32> {
+        slate::best(self.candidates.iter().map(|(_, relevance)| f64::from(*relevance)), SLATE, [])
     }
 }
 
@@ -113,7 +113,7 @@ impl Day {
         let requests = make_requests(&mut rng, count, catalogue);
         let mut day = Day { name, seed, requests, campaigns, campaign_of_track };
         for request in &day.requests {
-            let cutoff = request.slate([]).into_iter().map(|at| request.relevance(at)).fold(f64::INFINITY, f64::min);
+            let cutoff = request.slate().into_iter().map(|at| request.relevance(at)).fold(f64::INFINITY, f64::min);
             let reach = cutoff / (1.0 + BOOST_CAP_DEFAULT)..cutoff;
             for position in (0..request.candidates.len() as u32).filter(|at| reach.contains(&request.relevance(*at))) {
                 if let Some(campaign) = day.campaign_of(request, position) {
@@ -143,15 +143,10 @@ impl Day {
         &self.requests[number as usize % self.requests.len()]
     }
 
-    /// Builds the slate of a request with these boosts, and compares it with the slate without any.
-    pub(super) fn change(&self, number: u64, boosts: impl IntoIterator<Item = slate::Boost>) -> Change {
-        self.change_to(number, &self.request(number).slate(boosts))
-    }
-
     /// Compares a slate, given as the positions of its tracks, with the request's slate without promotion.
     pub(super) fn change_to(&self, number: u64, promoted: &[u32]) -> Change {
         let request = self.request(number);
-        let organic = request.slate([]);
+        let organic = request.slate();
         let id = |position: u32| track_id(self.name, request.candidates[position as usize].0);
         Change {
             listener_cost: slate::listener_cost(&organic, promoted, |at| request.relevance(at)),
@@ -161,14 +156,13 @@ impl Day {
     }
 
     /// The message for the request with this number.
-    pub(super) fn score_request(&self, number: u64) -> ScoreRequest {
+    pub(super) fn slate_request(&self, number: u64) -> BuildSlateRequest {
         let request = self.request(number);
         let candidate = |&(rank, relevance): &(u32, f32)| (track_id(self.name, rank), f64::from(relevance));
-        ScoreRequest {
+        BuildSlateRequest {
             listener_id: format!("listener-{}", request.listener),
             surface: request.surface.into(),
             market: request.market.into(),
-            offers: true,
             slate_length: SLATE as u32,
             ..Lists::Packed.request(request.candidates.iter().map(candidate))
         }

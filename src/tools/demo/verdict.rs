@@ -38,7 +38,7 @@ impl Delivery {
 pub struct Verdict {
     /// Whether every one of the promises that the report lists was kept.
     pub ok: bool,
-    /// Score requests sent.
+    /// Requests for slates that were sent.
     pub requests: u64,
     /// Requests of the day that were not sent, because the machine fell behind.
     pub dropped_requests: u64,
@@ -48,28 +48,24 @@ pub struct Verdict {
     pub planned_requests_per_s: u64,
     /// The rate that the user asked for, or else the highest rate that the demo would choose.
     pub target_requests_per_s: u64,
-    /// Requests whose score or claim ended with an error.
+    /// Requests that ended with an error.
     pub errors: u64,
-    /// Scores and claims that were retried during an outage.
+    /// Requests that were retried during an outage.
     pub waited: u64,
     /// Replies that lacked shards.
     pub incomplete: u64,
     /// The number of those replies that gave each reason.
     pub incomplete_by_reason: BTreeMap<&'static str, u64>,
-    /// Offers in all replies.
-    pub offers: u64,
-    /// Those of them that only protect a campaign's track from being displaced. Nobody claims them.
-    pub protections: u64,
-    /// Offers that the ranker claimed, or that a node claimed for a finished slate.
-    pub claimed: u64,
-    /// Claimed offers that got no placement.
-    pub claims_refused: u64,
-    /// The number of those offers that got each status.
-    pub claims_refused_by_status: BTreeMap<&'static str, u64>,
+    /// Promotions that won a position but got no token.
+    pub refused: u64,
+    /// The number of those promotions that got each status.
+    pub refused_by_status: BTreeMap<&'static str, u64>,
     /// Requests with at least one placement.
     pub requests_placed: u64,
-    /// Placements in all claims.
+    /// Placements in all slates.
     pub placements: u64,
+    /// Those of them whose slates the ranker has proposed with the scores.
+    pub proposed_placements: u64,
     /// Billed placements.
     pub billed: u64,
     /// The share of a slate's summed relevance that promotion gave up, as the mean of the ranker's slates.
@@ -91,14 +87,10 @@ pub struct Verdict {
     pub repeated: u64,
     /// Events refused because their allowance had closed.
     pub too_late: u64,
-    /// Median latency of BuildSlate and Score.
+    /// Median latency of a slate, including both calls if it takes two.
     pub score_p50_us: u64,
-    /// 99th percentile of their latency.
+    /// 99th percentile of that latency.
     pub score_p99_us: u64,
-    /// Median latency of Claim.
-    pub claim_p50_us: u64,
-    /// 99th percentile of Claim's latency.
-    pub claim_p99_us: u64,
     /// Number of campaigns.
     pub campaigns: u64,
     /// Sum of the budgets.
@@ -205,12 +197,10 @@ impl Verdict {
         let Self { restart_ms, shards_left, waited, event_retries, .. } = self;
         let median = ms(self.score_p50_us);
         let p99 = ms(self.score_p99_us);
-        let mut latency = format!("The median score took {median}, and 99 % took at most {p99}.");
+        let mut latency = format!("The median slate took {median}, and 99 % took at most {p99}.");
         if IS_UNOPTIMISED {
             latency += " This build is unoptimised. One made with --release is several times faster.";
         }
-        let claim_median = ms(self.claim_p50_us);
-        let claim_p99 = ms(self.claim_p99_us);
         let placed = percent::<1>(self.requests_placed as f64 / self.answered().max(1) as f64);
         let mut settled = format!("Of {placements} placements, {billed} were billed and {released} were released.");
         if let open @ 1.. = placements.saturating_sub(billed + released) {
@@ -241,8 +231,7 @@ impl Verdict {
             ("requests", self.requests()),
             ("replies", format!("{placed} of the replies led to a placement. {}", self.coverage())),
             ("latency", latency),
-            ("offers", self.offers()),
-            ("claims", format!("The median claim took {claim_median}, and 99 % took at most {claim_p99}.")),
+            ("promotions", self.promotions()),
             ("placements", settled),
             ("listeners", format!("The listener cost was {cost} of the slates' relevance, with a limit of {limit}.")),
             (
@@ -259,10 +248,7 @@ impl Verdict {
                 ),
             ),
             ("node", node),
-            (
-                "retries",
-                format!("The client retried {waited} scores and claims. Outcomes needed {event_retries} retries."),
-            ),
+            ("retries", format!("The client retried {waited} requests. Outcomes needed {event_retries} retries.")),
         ]
     }
 
@@ -298,12 +284,12 @@ impl Verdict {
         }
     }
 
-    fn offers(&self) -> String {
-        let Self { offers, protections, claimed, claims_refused: refused, .. } = self;
-        let all = format!("Of {offers} offers, {protections} only protected a track, and {claimed} were claimed.");
+    fn promotions(&self) -> String {
+        let Self { proposed_placements, refused, .. } = self;
+        let all = format!("The ranker's own proposals led to {proposed_placements} of the placements.");
         match refused {
-            0 => format!("{all} None was refused."),
-            _ => format!("{all} Andante refused {refused} ({}).", causes(&self.claims_refused_by_status)),
+            0 => format!("{all} No promotion was refused."),
+            _ => format!("{all} Andante refused {refused} promotions ({}).", causes(&self.refused_by_status)),
         }
     }
 
@@ -323,7 +309,7 @@ fn causes(counts: &BTreeMap<&'static str, u64>) -> String {
     for (name, count) in counts {
         let cause = match (ClaimStatus::from_str_name(name), MissingReason::from_str_name(name)) {
             (Some(ClaimStatus::NoBudget), _) => "because the campaign had no money free",
-            (Some(ClaimStatus::Expired), _) => "because the offer had expired",
+            (Some(ClaimStatus::Expired), _) => "because the request came too late",
             (Some(ClaimStatus::Unavailable), _) | (_, Some(MissingReason::NoLeader | MissingReason::Unreachable)) => {
                 "because a shard's leader was out of reach"
             }

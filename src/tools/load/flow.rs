@@ -1,16 +1,21 @@
-//! The ways to get placements, and the choice of the offers to claim.
+//! The ways in which a ranker gets its slate.
 
-use andante_api::v1::{Candidate, ClaimRequest, Offer, ScoreRequest};
+use andante_api::v1::{
+    BuildSlateRequest, BuildSlateResponse, Candidate, FinishSlateRequest, GetScoresRequest, GetScoresResponse,
+};
+use andante_client::{CallError, Client};
 use serde::Serialize;
+
+use crate::slate;
 
 /// How a caller gets its placements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Flow {
-    /// Get the finished slate in one call, and end each play with a last report. This is the recommended flow.
+    /// Get the finished slate in one call.
     Slate,
-    /// Ask for offers, claim the best ones, and end each play with a last report.
-    Offers,
+    /// Get the scores, sort the candidates by boosted relevance, and let a second call finish that slate.
+    Scores,
 }
 
 /// The form in which a request carries its candidates.
@@ -25,39 +30,82 @@ pub enum Lists {
 
 impl Lists {
     /// A request with these tracks and relevances. The caller sets the other fields.
-    pub fn request(self, candidates: impl Iterator<Item = (String, f64)>) -> ScoreRequest {
+    pub fn request(self, candidates: impl Iterator<Item = (String, f64)>) -> BuildSlateRequest {
         match self {
             Self::Packed => {
                 let (track_ids, relevances) = candidates.unzip();
-                ScoreRequest { track_ids, relevances, ..ScoreRequest::default() }
+                BuildSlateRequest { track_ids, relevances, ..BuildSlateRequest::default() }
             }
             Self::Candidates => {
                 let candidates = candidates.map(|(track_id, relevance)| Candidate { track_id, relevance }).collect();
-                ScoreRequest { candidates, ..ScoreRequest::default() }
+                BuildSlateRequest { candidates, ..BuildSlateRequest::default() }
             }
         }
     }
 }
 
+impl Flow {
+    /// Gets the slate for a request without an own slate. The reply has the positions of this request in either flow.
+    ///
+    /// # Errors
+    /// A call failed.
+    pub async fn slate(self, client: &Client, request: &BuildSlateRequest) -> Result<BuildSlateResponse, CallError> {
+        if self == Self::Slate {
+            return client.request_slate(request).await;
+        }
+        let order = slate_first(request);
+        let own = with_own_slate(request, &order);
+        let relevances = relevances(&own);
+        let asked = GetScoresRequest { slate: Some(own), explain: false };
+        let scores = client.get_scores(&asked).await?;
+        let proposal = proposal(&relevances, request.slate_length, &scores);
+        let finish = FinishSlateRequest { slate: asked.slate, proposal, seed: scores.seed };
+        let mut reply = client.finish_slate(&finish).await?.slate.unwrap_or_default();
+        for track in reply.tracks.iter_mut().chain(&mut reply.displaced) {
+            // A position that the request does not have stays wrong, so that the checks find it.
+            track.candidate = order.get(track.candidate as usize).copied().unwrap_or(u32::MAX);
+        }
+        Ok(reply)
+    }
+}
+
 /// The relevances of a request in either form.
-pub fn relevances(request: &ScoreRequest) -> Vec<f64> {
+fn relevances(request: &BuildSlateRequest) -> Vec<f64> {
     let listed = request.candidates.iter().map(|candidate| candidate.relevance);
     listed.chain(request.relevances.iter().copied()).collect()
 }
 
-/// The `count` offers with the highest relevance × (1 + score). An offer is left out if it only protects a track, or if
-/// the request does not have its position.
-pub fn best_offers(relevances: &[f64], mut offers: Vec<Offer>, count: usize) -> Vec<Offer> {
-    offers.retain(|offer| !offer.protects && (offer.candidate as usize) < relevances.len());
-    let lifted = |offer: &Offer| relevances[offer.candidate as usize] * (1.0 + offer.score);
-    offers.sort_by(|one, other| lifted(other).total_cmp(&lifted(one)));
-    offers.truncate(count);
-    offers
+/// The positions of a request's candidates, beginning with those of the slate without promotion.
+fn slate_first(request: &BuildSlateRequest) -> Vec<u32> {
+    let relevances = relevances(request);
+    let own = slate::best(relevances.iter().copied(), request.slate_length as usize, []);
+    let further = (0..relevances.len() as u32).filter(|position| !own.contains(position));
+    own.iter().copied().chain(further).collect()
 }
 
-/// The request that claims these offers.
-pub fn claim_request(offers: &[Offer]) -> ClaimRequest {
-    ClaimRequest { quotes: offers.iter().map(|offer| offer.quote.clone()).collect(), ..ClaimRequest::default() }
+/// The request with its candidates in this order, so that the first ones are the own slate.
+fn with_own_slate(request: &BuildSlateRequest, order: &[u32]) -> BuildSlateRequest {
+    fn reordered<T: Clone>(list: &[T], order: &[u32]) -> Vec<T> {
+        order.iter().filter_map(|position| list.get(*position as usize)).cloned().collect()
+    }
+    BuildSlateRequest {
+        candidates: reordered(&request.candidates, order),
+        track_ids: reordered(&request.track_ids, order),
+        relevances: reordered(&request.relevances, order),
+        own_slate: true,
+        ..request.clone()
+    }
+}
+
+/// The best candidates by relevance × (1 + score), together with the protected tracks of the own slate.
+fn proposal(relevances: &[f64], length: u32, scores: &GetScoresResponse) -> Vec<u32> {
+    let mut boosts: Vec<slate::Boost> = (0..).zip(scores.scores.iter().copied()).collect();
+    for &position in &scores.protected_candidates {
+        if position < length {
+            boosts.push((position, f64::INFINITY));
+        }
+    }
+    slate::best(relevances.iter().copied(), length as usize, boosts)
 }
 
 #[cfg(test)]
@@ -65,14 +113,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_best_offers_are_those_with_the_highest_lifted_relevance() {
-        let offer = |at: u32, score| Offer { candidate: at, track_id: at.to_string(), score, ..Offer::default() };
-        // The lifted relevances are 1.2, 0.6 and 1.8. The request has no position 4.
-        let protection = Offer { protects: true, ..offer(0, 0.0) };
-        let offers = vec![protection, offer(1, 0.5), offer(2, 0.2), offer(3, 1.0), offer(4, 9.0)];
-        for (count, expected) in [(0, &[][..]), (2, &[3, 1]), (9, &[3, 1, 2])] {
-            let chosen = best_offers(&[2.0, 0.8, 0.5, 0.9], offers.clone(), count);
-            assert_eq!(chosen.iter().map(|offer| offer.candidate).collect::<Vec<_>>(), expected, "{count} offers");
+    fn the_own_slate_comes_first_in_either_form() {
+        for lists in [Lists::Packed, Lists::Candidates] {
+            let candidates = [("a", 0.5), ("b", 0.8), ("c", 2.0)].map(|(id, relevance)| (id.to_owned(), relevance));
+            let request = BuildSlateRequest { slate_length: 1, ..lists.request(candidates.clone().into_iter()) };
+            let expected = lists.request([2, 0, 1].into_iter().map(|position| candidates[position].clone()));
+            let own = with_own_slate(&request, &slate_first(&request));
+            assert_eq!(own, BuildSlateRequest { slate_length: 1, own_slate: true, ..expected });
+        }
+    }
+
+    #[test]
+    fn a_proposal_has_the_highest_boosted_relevances_and_keeps_protected_tracks() {
+        // The boosted relevances are 2, 1, 0.6 and 1.8.
+        let relevances = [2.0, 1.0, 0.5, 0.9];
+        for (protected_candidates, expected) in [(vec![], [0, 3]), (vec![1], [0, 1]), (vec![2], [0, 3])] {
+            let scores = vec![0.0, 0.0, 0.2, 1.0];
+            let scores = GetScoresResponse { scores, protected_candidates, ..Default::default() };
+            let mut positions = proposal(&relevances, 2, &scores);
+            positions.sort_unstable();
+            assert_eq!(positions, expected);
         }
     }
 }

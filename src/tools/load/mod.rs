@@ -1,7 +1,7 @@
 //! The load driver, which the tools, the benchmarks and the failover tests share.
 //!
 //! The caller supplies a *source*: a function that returns the future of one numbered request. That future may do more
-//! than one call, for example a score, a claim and the outcomes of its placements. The driver decides when each request
+//! than one call, for example the request for a slate and the outcomes of its placements. The driver decides when each request
 //! starts.
 //!
 //! - [`closed_loop`] keeps a fixed number of requests in flight. It measures throughput.
@@ -10,13 +10,12 @@
 //!
 //! Both loops end early when their `stop` token is cancelled, and then wait for the requests in flight. If a request
 //! returns an error, the loop aborts the other requests and returns that error. A source that wants to go on after a
-//! failed call counts the failure, for example in [`Scores`], and returns `Ok`.
+//! failed call counts the failure, for example in [`Slates`], and returns `Ok`.
 //!
-//! The sources share the ways to call Score ([`Flow`], [`Lists`]) and the counts of replies ([`Scores`], [`Claims`]).
+//! The sources share the ways to get a slate ([`Flow`], [`Lists`]) and the counts of replies ([`Slates`]).
 
-mod claims;
 mod flow;
-mod scores;
+mod slates;
 
 use std::{
     panic::resume_unwind,
@@ -33,9 +32,8 @@ use tokio::{
     time::Instant,
 };
 
-pub use claims::Claims;
-pub use flow::{Flow, Lists, best_offers, claim_request, relevances};
-pub use scores::{Scores, latency_histogram};
+pub use flow::{Flow, Lists};
+pub use slates::{Slates, latency_histogram};
 pub use tokio_util::sync::CancellationToken;
 
 /// While the open loop waits for its next request, it checks this often whether it was stopped.

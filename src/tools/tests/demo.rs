@@ -29,8 +29,7 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
     assert!(verdict.ok, "{verdict}");
     assert!(verdict.billed > 0 && verdict.billed_after_crash > 0 && verdict.waited > 0, "{verdict}");
     assert_eq!(verdict.incomplete, 0, "{verdict}");
-    assert!(verdict.offers > verdict.claimed, "the ranker leaves some offers out: {verdict}");
-    assert_eq!(verdict.offers, verdict.claimed + verdict.protections, "{verdict}");
+    assert!((1..verdict.placements).contains(&verdict.proposed_placements), "both flows place tracks: {verdict}");
     assert_eq!((verdict.net_gain, verdict.listener_cost_limit), (verdict.billed as i64, 0.01), "{verdict}");
     assert!(verdict.listener_cost > 0.0 && verdict.listener_cost <= 0.011, "{verdict}");
     assert!(outcome.html.contains("The listener cost was") && outcome.html.contains("were a net gain"));

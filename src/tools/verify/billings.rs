@@ -1,4 +1,4 @@
-//! Claims offers and bills placements for a load, and remembers what the cluster has acknowledged.
+//! Checks slates and bills placements for a load, and remembers what the cluster has acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -51,28 +51,10 @@ impl Billings {
         self.record.lock().tallies[campaign].billed
     }
 
-    /// Checks the offers of a reply, claims the first `count` of them, and checks the results.
-    ///
-    /// # Errors
-    /// The claim failed.
-    pub async fn claim(
-        &self,
-        client: &Client,
-        request: &v1::ScoreRequest,
-        mut reply: v1::ScoreResponse,
-        count: usize,
-    ) -> Result<Vec<v1::Placement>, String> {
+    /// Checks a slate against the settings of these campaigns. See [`Findings::check_slate`].
+    pub fn check_slate(&self, request: &v1::BuildSlateRequest, reply: &v1::BuildSlateResponse) {
         let spec_of = |name: &str| self.specs.iter().find(|spec| spec.name == name);
-        self.record.lock().findings.check_offers(request, &reply, spec_of);
-        reply.offers.truncate(count);
-        if reply.offers.is_empty() {
-            return Ok(Vec::new());
-        }
-        let quotes = reply.offers.iter().map(|offer| offer.quote.clone()).collect();
-        let claimed = client.claim(v1::ClaimRequest { quotes, ..Default::default() }).await;
-        let results = claimed.map_err(|error| format!("claim: {error}"))?.results;
-        // A node with a wrong clock may consider any offer expired.
-        Ok(self.record.lock().findings.check_claims(&reply.offers, results, true))
+        self.record.lock().findings.check_slate(request, reply, spec_of);
     }
 
     /// Reports a stream for each placement, and adds the acknowledged ones to `billed`. The caller must not cancel the

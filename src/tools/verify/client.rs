@@ -5,17 +5,20 @@ use std::time::Duration;
 use andante_cluster::env::Backoff;
 use tokio::time::Instant;
 
-use crate::verify::{Event, EventResult};
+use crate::{
+    load::Flow,
+    verify::{Event, EventResult},
+};
 use andante_api::v1::{self, Campaign, OutcomeStatus};
 use andante_client::{CallError, Client, ClientConfig, ConfigError, Deadlines, Reported};
 
-/// The waits between the attempts of a score or a claim during an outage.
-const SCORE_RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
+/// The waits between the attempts to get a slate during an outage.
+const SLATE_RETRY: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(200));
 
 /// Timeouts of a [`MeteredClient`].
 #[derive(Debug, Clone, Copy)]
 pub struct Timeouts {
-    /// The timeout of one attempt to score or claim.
+    /// The timeout of one attempt to get a slate.
     pub call: Duration,
     /// The timeout of all attempts of a call together. It should be longer than a restart takes.
     pub outage: Duration,
@@ -31,8 +34,8 @@ impl Default for Timeouts {
 #[derive(Clone)]
 pub struct MeteredClient {
     client: Client,
-    /// Scores and claims fail at once during an outage, so that their callers can count it.
-    scores: Client,
+    /// Slates fail at once during an outage, so that their callers can count it.
+    slates: Client,
     outage: Duration,
     /// Retries so far.
     pub retries: u64,
@@ -47,67 +50,27 @@ impl MeteredClient {
     /// The configuration is invalid.
     pub fn new(config: ClientConfig, timeouts: Timeouts) -> Result<Self, ConfigError> {
         let Timeouts { call, outage } = timeouts;
-        let deadlines = Deadlines { score: call, claim: call, report: outage, campaigns: outage, import: outage };
-        let client = Client::production(ClientConfig { deadlines, accepts_incomplete: true, ..config })?;
-        let scores = client.with_fail_fast(true);
+        let deadlines = Deadlines { slate: call, report: outage, campaigns: outage, import: outage };
+        let client = Client::production(ClientConfig { deadlines, ..config })?;
+        let slates = client.with_fail_fast(true);
         let client = client.with_fail_fast(false);
-        Ok(MeteredClient { client, scores, outage, retries: 0, longest_outage: Duration::ZERO })
+        Ok(MeteredClient { client, slates, outage, retries: 0, longest_outage: Duration::ZERO })
     }
 
-    /// One score. Fails at once if no node is reachable.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn score(&mut self, request: v1::ScoreRequest) -> Result<v1::ScoreResponse, CallError> {
-        self.scores.score(request).await
-    }
-
-    /// Retries a score until a node answers. Returns the reply and the latency of the attempt that was answered.
+    /// Asks for a slate until a node answers. Returns the reply and the latency of the attempt that was answered.
     ///
     /// # Errors
     /// A node refused the request, or no node answered within [`Timeouts::outage`]. Only the latter error is transient.
-    pub async fn score_with_retries(
-        &mut self,
-        request: v1::ScoreRequest,
-    ) -> Result<(v1::ScoreResponse, Duration), CallError> {
-        let client = self.scores.clone();
-        self.with_retries(|| client.score(request.clone())).await
-    }
-
-    /// Retries a finished slate like [`Self::score_with_retries`].
-    ///
-    /// # Errors
-    /// The same as for a score.
     pub async fn slate_with_retries(
         &mut self,
+        flow: Flow,
         request: &v1::BuildSlateRequest,
     ) -> Result<(v1::BuildSlateResponse, Duration), CallError> {
-        let client = self.scores.clone();
-        self.with_retries(|| client.request_slate(request)).await
-    }
-
-    /// Retries a claim like [`Self::score_with_retries`]. The tokens of a lost answer are never reported, so they
-    /// expire.
-    ///
-    /// # Errors
-    /// The same as for a score.
-    pub async fn claim_with_retries(
-        &mut self,
-        request: v1::ClaimRequest,
-    ) -> Result<(v1::ClaimResponse, Duration), CallError> {
-        let client = self.scores.clone();
-        self.with_retries(|| client.claim(request.clone())).await
-    }
-
-    async fn with_retries<Reply, Call: Future<Output = Result<Reply, CallError>>>(
-        &mut self,
-        call: impl Fn() -> Call,
-    ) -> Result<(Reply, Duration), CallError> {
         let first = Instant::now();
-        let mut backoff = SCORE_RETRY;
+        let mut backoff = SLATE_RETRY;
         loop {
             let started = Instant::now();
-            match call().await {
+            match flow.slate(&self.slates, request).await {
                 Err(error) if error.transient() && first.elapsed() < self.outage => self.retries += 1,
                 result => return result.map(|reply| (reply, started.elapsed())),
             }

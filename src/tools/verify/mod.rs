@@ -1,15 +1,15 @@
 //! Checks a cluster from the outside, for `demo` and the tests with real processes: reports outcomes, records
 //! what was acknowledged, and compares the ledgers with this record.
 //!
-//! The checks trust no answer: each acknowledged event must be in the ledgers exactly once. Offers, claims and
+//! The checks trust no answer: each acknowledged event must be in the ledgers exactly once. Slates and
 //! billed amounts must agree with the campaigns' settings.
 
 mod audit;
 mod billings;
 mod client;
 mod findings;
-mod offers;
 mod outcome;
+mod slates;
 mod tally;
 pub mod workload;
 

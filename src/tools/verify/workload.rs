@@ -110,16 +110,6 @@ pub async fn place(client: &Client, request: &v1::BuildSlateRequest) -> Result<V
     Ok(slate.placements().chain(&slate.held_out).cloned().collect())
 }
 
-/// Sends a score request.
-///
-/// # Errors
-/// The call failed, or its reply lacks shards.
-pub async fn score(client: &Client, request: v1::ScoreRequest) -> Result<v1::ScoreResponse, String> {
-    let reply = client.score(request).await.map_err(|error| format!("score: {error}"))?;
-    check_coverage(reply.coverage.as_ref())?;
-    Ok(reply)
-}
-
 fn check_coverage(coverage: Option<&v1::Coverage>) -> Result<(), String> {
     match coverage {
         Some(coverage) if coverage.missing.is_empty() => Ok(()),

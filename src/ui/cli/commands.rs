@@ -7,7 +7,6 @@ pub(crate) mod backup;
 mod backup_schedule;
 pub(crate) mod bench;
 pub(crate) mod campaign;
-pub(crate) mod claim;
 pub(crate) mod cluster;
 mod cluster_settings;
 pub(crate) mod completions;

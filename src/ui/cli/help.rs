@@ -9,7 +9,7 @@ type Groups = [(&'static str, &'static [&'static str])];
 const PROGRAM: &Groups = &[
     ("For labels and campaign managers", &["campaign", "opt-in", "forecast", "report", "lift"]),
     ("For those who sell promotion and invoice it", &["owner", "track", "adjust", "reverse"]),
-    ("For ranking and data engineers", &["score", "claim", "outcome", "ingest", "feed"]),
+    ("For ranking and data engineers", &["score", "outcome", "ingest", "feed"]),
     ("For operators", &["node", "cluster", "access", "backup"]),
     ("For trying and measuring Andante", &["demo", "simulate", "bench"]),
 ];

@@ -18,8 +18,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 pub use self::commands::spec_args::settings_of;
 use self::commands::{
-    access, adjust, backup, bench, campaign, claim, cluster, completions, debug, demo, feed, forecast, ingest, lift,
-    man, market, node, opt_in, outcome, owner, report, reverse, score, server, track,
+    access, adjust, backup, bench, campaign, cluster, completions, debug, demo, feed, forecast, ingest, lift, man,
+    market, node, opt_in, outcome, owner, report, reverse, score, server, track,
 };
 
 /// Andante scores promoted tracks for music recommendations and paces the budget of each campaign.
@@ -68,20 +68,11 @@ enum Command {
     Track(track::Args),
     /// Add labels, set their terms and credit, record their payments, or suspend them.
     Owner(owner::Args),
-    /// Build a listener's slate, or request offers for the candidate tracks.
+    /// Build a listener's slate, or show the promotion scores of the candidate tracks.
     ///
-    /// By default, you get the finished slate, and each promoted track has a token for `andante outcome`. With --offers,
-    /// campaigns bid for the candidates, and you take the offers that you use to `andante claim`.
+    /// By default, you get the finished slate, and each promoted track has a token for `andante outcome`. With --scores,
+    /// you get the scores for a model of your own, and --proposal finishes the slate that it has built with them.
     Score(score::Args),
-    /// Exchange the quotes of offers for placements.
-    ///
-    /// Each placement reserves its price and has a token for `andante outcome`. A quote can be claimed for 30 seconds.
-    /// Do not claim it twice, because every claim issues a new token.
-    ///
-    /// The command prints a result for every quote, and the other placements are valid even if one quote is refused. It
-    /// exits with code 4 if a quote was refused, and with code 5 if a quote is UNAVAILABLE and may be claimed again.
-    /// Code 6 means that the answer was lost. Any tokens in it never bill.
-    Claim(claim::Args),
     /// Report what listeners did with placements, which bills their plays.
     ///
     /// The command calls the RPC `Report`. It is safe to report the same outcome again, because a token is billed
@@ -168,10 +159,11 @@ pub fn check(args: impl IntoIterator<Item = OsString>) -> Result<(), clap::Error
     parse(args).map(drop)
 }
 
-/// The request that a command line would send, if it is a valid `andante score`.
-pub fn score_request(args: impl IntoIterator<Item = OsString>) -> Option<andante_api::v1::ScoreRequest> {
+/// The request that a command line would send, if it is a valid `andante score --scores`.
+pub fn score_request(args: impl IntoIterator<Item = OsString>) -> Option<andante_api::v1::GetScoresRequest> {
     let Command::Score(args) = parse(args).ok()?.0.command else { return None };
-    args.request().ok()
+    let score::Call::Scores(request) = args.call(args.request().ok()?).ok()? else { return None };
+    Some(request)
 }
 
 fn parse(args: impl IntoIterator<Item = OsString>) -> Result<(Cli, Wording), clap::Error> {
@@ -235,7 +227,6 @@ impl Command {
             Command::Track(args) => Box::pin(track::run(args)).await,
             Command::Owner(args) => Box::pin(owner::run(args)).await,
             Command::Score(args) => Box::pin(score::run(args, wording.clone())).await,
-            Command::Claim(args) => Box::pin(claim::run(args)).await,
             Command::Outcome(args) => Box::pin(outcome::run(args)).await,
             Command::Ingest(args) => Box::pin(ingest::run(args)).await,
             Command::Reverse(args) => Box::pin(reverse::run(args)).await,
@@ -266,7 +257,6 @@ impl Command {
             Command::Track(args) => args.common().json,
             Command::Owner(args) => args.common().json,
             Command::Score(args) => args.common.json,
-            Command::Claim(args) => args.common.json,
             Command::Outcome(args) => args.common.json,
             Command::Ingest(args) => args.common.json,
             Command::Reverse(args) => args.common.json,

@@ -1,14 +1,16 @@
 //! The page on which integrators try a request and see what each campaign decides.
 //!
-//! The request is a dry run. It reserves no money, and pacing learns nothing from its
+//! The request goes to GetScores. It reserves no money, and pacing learns nothing from its
 //! made-up relevances. The form is posted, so that a listener's id does not get into an address.
 
-use andante_api::v1::{CampaignDecision, CampaignSpec, DecisionReason, Role, ScoreRequest, ScoreResponse};
+use andante_api::v1::{
+    BuildSlateRequest, CampaignDecision, CampaignSpec, DecisionReason, GetScoresRequest, GetScoresResponse, Role,
+};
 use andante_files::value;
 use andante_ui_shared::{
     failure::Failure,
     look::counted,
-    score::{self, omitted_decisions, why_missing},
+    score::{self, ScoresJson, omitted_decisions, why_missing},
     typed,
     wording::{Wording, field_of},
 };
@@ -71,8 +73,9 @@ struct Track {
     id: String,
     relevance: f64,
     score: f64,
-    /// Which campaign would make the offer. It is empty if none would.
-    offer: String,
+    is_protected: bool,
+    /// Which campaign would promote it. It is empty if none would.
+    winner: String,
     rows: Vec<Row>,
     unlisted: usize,
 }
@@ -116,7 +119,7 @@ async fn ask(visit: Visit) -> Answer {
 async fn try_request(visit: Visit, form: Fields) -> Answer {
     require(&visit, Role::Score)?;
     let errors = match request_of(&form) {
-        Ok(request) => match visit.client.score(request.clone()).await.map_err(Failure::from) {
+        Ok(request) => match visit.client.get_scores(&explained(&request)).await.map_err(Failure::from) {
             Ok(response) => {
                 let mut scored = scored(&request, &response, &visit.info.currency, visit.may(Role::Reader));
                 let ids = request.candidates.iter().map(|candidate| candidate.track_id.clone()).collect();
@@ -124,7 +127,7 @@ async fn try_request(visit: Visit, form: Fields) -> Answer {
                 let shown = scored.tracks.iter_mut().map(|track| &mut track.id).chain(&mut scored.others);
                 shown.for_each(|id| *id = titles.show(id));
                 let page = page(&form, Errors::default(), Some(scored));
-                return Ok(visit.show(Section::Trial, "Try a request", &page, &response));
+                return Ok(visit.show(Section::Trial, "Try a request", &page, &ScoresJson::from(&response)));
             }
             Err(failure) if visit.query.wants_json() => return Err(failure.into()),
             Err(failure) => errors_of(&failure),
@@ -135,7 +138,11 @@ async fn try_request(visit: Visit, form: Fields) -> Answer {
     Ok(visit.show(Section::Trial, "Try a request", &page(&form, errors, None), &()))
 }
 
-fn request_of(form: &Fields) -> Result<ScoreRequest, Errors> {
+fn explained(request: &BuildSlateRequest) -> GetScoresRequest {
+    GetScoresRequest { slate: Some(request.clone()), explain: true }
+}
+
+fn request_of(form: &Fields) -> Result<BuildSlateRequest, Errors> {
     let wrong = |name: &'static str, text: String| {
         let mut errors = Errors::default();
         errors.add(name, &text);
@@ -149,17 +156,14 @@ fn request_of(form: &Fields) -> Result<ScoreRequest, Errors> {
     };
     let [listener_id, market, surface, model] =
         ["listener", "market", "surface", "model"].map(|name| value::clean(form.get(name)));
-    Ok(score::completed(ScoreRequest {
+    Ok(score::completed(BuildSlateRequest {
         listener_id,
         market,
         surface,
         model,
         candidates: candidates.0,
         slate_length,
-        offers: true,
-        explain: true,
-        dry_run: true,
-        ..ScoreRequest::default()
+        ..BuildSlateRequest::default()
     }))
 }
 
@@ -191,7 +195,7 @@ fn page(form: &Fields, errors: Errors, result: Option<Scored>) -> Page {
     Page { errors, controls, result }
 }
 
-fn arguments(request: &ScoreRequest) -> Vec<String> {
+fn arguments(request: &BuildSlateRequest) -> Vec<String> {
     let candidates: Vec<String> =
         request.candidates.iter().map(|one| format!("{}:{}", one.track_id, one.relevance)).collect();
     let length = request.slate_length.to_string();
@@ -199,10 +203,10 @@ fn arguments(request: &ScoreRequest) -> Vec<String> {
         [&request.listener_id, &request.market, &request.surface, &request.model, &length, &candidates.join(",")];
     let filled = INPUTS.iter().zip(values).filter(|(_, value)| !value.is_empty());
     let options = filled.flat_map(|((name, ..), value)| option(name, value));
-    ["score".to_owned()].into_iter().chain(options).chain(["--explain".to_owned(), "--dry-run".to_owned()]).collect()
+    ["score".to_owned()].into_iter().chain(options).chain(["--explain".to_owned()]).collect()
 }
 
-fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_links: bool) -> Scored {
+fn scored(request: &BuildSlateRequest, response: &GetScoresResponse, currency: &str, has_links: bool) -> Scored {
     let mut tracks = Vec::new();
     let mut others = Vec::new();
     let mut room = DECISIONS_MAX;
@@ -214,18 +218,19 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
         let mut decisions: Vec<&CampaignDecision> =
             response.decisions.iter().filter(|decision| decision.candidate as usize == position).collect();
         decisions.sort_by(|a, b| b.score.total_cmp(&a.score).then_with(|| a.campaign.cmp(&b.campaign)));
-        let Some(best) = decisions.first() else {
+        if decisions.is_empty() {
             others.push(candidate.track_id.clone());
             continue;
-        };
+        }
         let listed = decisions.len().min(PER_CANDIDATE_MAX).min(room.max(1));
         room = room.saturating_sub(listed);
         let same = request.candidates.iter().zip(repeats()).filter(|(_, is_same)| *is_same);
         tracks.push(Track {
             id: candidate.track_id.clone(),
             relevance: same.map(|(other, _)| other.relevance).fold(f64::MIN, f64::max),
-            score: best.score,
-            offer: winner(&decisions),
+            score: response.scores.get(position).copied().unwrap_or(0.0),
+            is_protected: response.protected_candidates.contains(&(position as u32)),
+            winner: winner(&decisions),
             rows: decisions[..listed].iter().map(|decision| row(decision, currency, has_links)).collect(),
             unlisted: decisions.len() - listed,
         });
@@ -247,7 +252,7 @@ fn scored(request: &ScoreRequest, response: &ScoreResponse, currency: &str, has_
 
 fn winner(decisions: &[&CampaignDecision]) -> String {
     let won = decisions.iter().find(|decision| decision.reason() == DecisionReason::Promoted);
-    won.map_or_else(String::new, |won| format!("The campaign {} would make the offer.", won.campaign))
+    won.map_or_else(String::new, |won| format!("The campaign {} would promote it.", won.campaign))
 }
 
 fn row(decision: &CampaignDecision, currency: &str, has_links: bool) -> Row {
@@ -274,7 +279,7 @@ mod tests {
 
     use super::*;
 
-    fn request(candidates: &str) -> ScoreRequest {
+    fn request(candidates: &str) -> BuildSlateRequest {
         let form = Fields::parse(b"listener=-anna+b&market=se&surface=&model=m%271&slate-length=2")
             .with("candidate", candidates);
         request_of(&form).unwrap()
@@ -285,26 +290,26 @@ mod tests {
     }
 
     #[test]
-    fn the_command_sends_the_same_dry_run() {
+    fn the_command_sends_the_same_request() {
         let request = request("-t1:0.9\r\nspotify:track:x : 1.125\r\nt3:1e-7");
         assert_eq!(request.slate_length, 2);
-        assert!(request.dry_run && request.explain && request.offers);
         let parsed =
             andante_cli::score_request(["andante".to_owned()].into_iter().chain(arguments(&request)).map(Into::into))
                 .unwrap();
-        assert_eq!(ScoreRequest { request_id: request.request_id.clone(), ..parsed }, request);
+        assert!(parsed.explain);
+        assert_eq!(BuildSlateRequest { request_id: request.request_id.clone(), ..parsed.slate.unwrap() }, request);
     }
 
     #[test]
     fn each_candidate_is_shown_once_with_its_strongest_campaign_first() {
         let decisions = vec![decision(0, "none", 0.0, 9), decision(0, "high", 0.8, 1), decision(3, "none", 0.0, 9)];
-        let response = ScoreResponse { decisions, ..Default::default() };
+        let response = GetScoresResponse { scores: vec![0.8, 0.0, 0.8, 0.0], decisions, ..Default::default() };
         let scored = scored(&request("a:0.2,b:1,a:0.7,c:1"), &response, "", false);
         assert_eq!(
             (scored.summary.as_str(), scored.others.concat()),
             ("Campaigns want to promote 1 of 3 candidates", "b".into())
         );
         let [a, c] = &scored.tracks[..] else { panic!("two candidates have campaigns") };
-        assert_eq!((a.relevance, a.rows[0].campaign.as_str(), a.rows.len(), c.offer.as_str()), (0.7, "high", 2, ""));
+        assert_eq!((a.relevance, a.rows[0].campaign.as_str(), a.rows.len(), c.winner.as_str()), (0.7, "high", 2, ""));
     }
 }

@@ -5,8 +5,7 @@ use andante_api::v1::{GetLiftResponse, LiftEstimate, LiftGroup};
 
 /// The advice for a campaign without hold-outs.
 pub const HOW_TO_START: &str = "To measure lift, ask the ranker's team to hold out a share of the listeners, such as 10 %. \
-                            The ranker states that share as `hold_out_share` in every claim, and also sets `hold_out` \
-                            for those listeners.";
+                            The ranker states that share as `hold_out_share` in every request for a slate.";
 const NO_STREAMS: &str = "No stream has been counted in either group. If the plays are reported hours later, give the \
                           campaign a late window. Without one, late reports are ignored.";
 const TOO_FEW_LISTENERS: &str = "A campaign counts only once it has several promoted and several held-out listeners.";

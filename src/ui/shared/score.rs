@@ -1,8 +1,9 @@
 //! Score requests as people type them, and the words for missing shards.
 
 use super::connect::new_request_id;
-use andante_api::v1::{Candidate, MissingReason, ScoreRequest, ScoreResponse};
+use andante_api::v1::{BuildSlateRequest, CampaignDecision, Candidate, Coverage, GetScoresResponse, MissingReason};
 use andante_files::value;
+use serde::Serialize;
 
 /// Where tracks appear if neither an option nor the file says it.
 pub const SURFACE: &str = "radio";
@@ -26,7 +27,7 @@ fn candidate(text: &str) -> Result<Candidate, String> {
 }
 
 /// Fills in the default surface and a request id, and writes the surface in lowercase and the market in capitals.
-pub fn completed(mut request: ScoreRequest) -> ScoreRequest {
+pub fn completed(mut request: BuildSlateRequest) -> BuildSlateRequest {
     if request.surface.is_empty() {
         request.surface = SURFACE.to_owned();
     }
@@ -36,6 +37,31 @@ pub fn completed(mut request: ScoreRequest) -> ScoreRequest {
     request.surface = request.surface.to_lowercase();
     request.market = request.market.to_uppercase();
     request
+}
+
+/// The response of GetScores as JSON, with the names of the API.
+#[derive(Debug, Serialize)]
+pub struct ScoresJson<'a> {
+    scores: &'a [f64],
+    protected_candidates: &'a [u32],
+    seed: u64,
+    coverage: Coverage,
+    decisions: &'a [CampaignDecision],
+    decisions_omitted: u32,
+}
+
+impl<'a> From<&'a GetScoresResponse> for ScoresJson<'a> {
+    fn from(response: &'a GetScoresResponse) -> Self {
+        let GetScoresResponse { scores, protected_candidates, seed, coverage, decisions, decisions_omitted } = response;
+        Self {
+            scores,
+            protected_candidates,
+            seed: *seed,
+            coverage: coverage.clone().unwrap_or_default(),
+            decisions,
+            decisions_omitted: *decisions_omitted,
+        }
+    }
 }
 
 /// Why a shard did not answer, for people.
@@ -51,7 +77,7 @@ pub fn why_missing(reason: MissingReason) -> &'static str {
 }
 
 /// The sentence for a reply whose explanation was cut.
-pub fn omitted_decisions(response: &ScoreResponse) -> Option<String> {
+pub fn omitted_decisions(response: &GetScoresResponse) -> Option<String> {
     let omitted = response.decisions_omitted;
     (omitted > 0)
         .then(|| format!("The reply had no room for {omitted} more decisions. Ask about fewer candidates to see them."))

@@ -40,7 +40,7 @@ pub(super) struct Placement {
     pub(super) reply: usize,
     pub(super) run: usize,
     pub(super) node: usize,
-    /// The position of its listener, unless it was claimed.
+    /// The position of its listener, unless there are too many listeners.
     listener: Option<usize>,
     /// When it was made, or last reported.
     pub(super) at: Instant,
@@ -126,7 +126,7 @@ pub(super) struct NodeWitness {
 }
 
 impl Witness for NodeWitness {
-    fn asked(&self, request: &v1::ScoreRequest, history: Option<usize>) {
+    fn asked(&self, request: &v1::BuildSlateRequest, history: Option<usize>) {
         let mut record = self.record.lock();
         *record.requests_by_node.entry(self.node).or_default() += 1;
         record.listeners.asked(&request.listener_id, history);

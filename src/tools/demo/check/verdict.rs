@@ -84,7 +84,7 @@ const NO_REQUESTS: Kind = (
 const NO_PLACEMENTS: Kind = (
     "no_placements",
     "request",
-    "led to no placement. Send a track of --track with a relevance just too low for the slate, and claim any offers that you use.",
+    "led to no placement. Send a track of --track with a relevance just too low for the slate. After GetScores, call FinishSlate.",
 );
 
 /// One kind of mistake.

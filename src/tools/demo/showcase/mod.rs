@@ -45,7 +45,7 @@ const SHARDS: u32 = 6;
 /// their traffic and lag.
 const ROUNDS_PER_HOUR: u64 = 4;
 /// The requests of one round, and those that are sent at once. No allowance outlasts a jump, and a campaign that waits for the
-/// next one makes no further offer. If all requests came at once, each campaign would get only one placement in a round.
+/// next one makes no further bid. If all requests came at once, each campaign would get only one placement in a round.
 const ROUND_REQUESTS: u64 = 24;
 const REQUESTS_AT_ONCE: u64 = 3;
 /// A short tick shortens those waits.

@@ -23,9 +23,9 @@ pub(super) async fn run(common: &Common) -> anyhow::Result<ExitCode> {
 }
 
 fn describe(activity: &GetActivityResponse) -> String {
-    let mut calls = table(["from", "scores", "claims", "reports", "failed", "slowest p99 of scores", "figures"]);
+    let mut calls = table(["from", "scores", "reports", "failed", "slowest p99 of scores", "figures"]);
     calls.add_rows(activity.periods.chunk_by(|a, b| a.start_ms / ROW_MS == b.start_ms / ROW_MS).map(calls_row));
-    align_right(&mut calls, 1..6);
+    align_right(&mut calls, 1..5);
 
     let mut nodes = table(["node"].into_iter().chain(NODE_COLUMNS).collect::<Vec<_>>());
     for own in activity.nodes.iter().filter(|own| own.error.is_empty()) {
@@ -44,7 +44,7 @@ fn describe(activity: &GetActivityResponse) -> String {
 }
 
 /// `periods` is not empty.
-fn calls_row(periods: &[ClusterPeriod]) -> [String; 7] {
+fn calls_row(periods: &[ClusterPeriod]) -> [String; 6] {
     let all = || periods.iter().flat_map(|period| &period.calls);
     let of = |method: &'static str| all().filter(move |calls: &&PeriodCalls| calls.method == method);
     let count = |method| of(method).map(|calls| calls.count).sum::<u64>().to_string();
@@ -52,7 +52,6 @@ fn calls_row(periods: &[ClusterPeriod]) -> [String; 7] {
     [
         time::show(periods[0].start_ms),
         count("Score"),
-        count("Claim"),
         count("Report"),
         all().map(|calls| calls.failed).sum::<u64>().to_string(),
         if slowest_micros == 0 { "–".to_owned() } else { format!("{} ms", slowest_micros as f64 / 1e3) },
@@ -71,6 +70,6 @@ mod tests {
             ClusterPeriod { start_ms: 0, covered_ms: 30_000, complete, calls: vec![calls] }
         };
         let row = calls_row(&[period(true, 10, 5_000), period(false, 5, 200)]);
-        assert_eq!(row, ["1970-01-01T00:00:00Z", "15", "0", "0", "2", "5 ms", "partial"]);
+        assert_eq!(row, ["1970-01-01T00:00:00Z", "15", "0", "2", "5 ms", "partial"]);
     }
 }

@@ -13,11 +13,8 @@ use anyhow::Context as _;
 
 const EXAMPLES: &str = "Examples:
   andante bench --rate 1000 --seconds 30
-  andante bench --flow offers --lists candidates --candidates 500
+  andante bench --flow scores --lists candidates --candidates 500
   andante bench --addr 10.0.0.1:7400,10.0.0.2:7400 --find-max --p99-ms 20 --plot latency.svg";
-
-/// The offers that a request claims, unless --claims says otherwise.
-const PLACEMENTS_DEFAULT: u16 = 5;
 
 /// Options of `andante bench`.
 #[derive(Debug, clap::Args)]
@@ -25,7 +22,7 @@ const PLACEMENTS_DEFAULT: u16 = 5;
 pub(crate) struct Args {
     #[command(flatten)]
     reach: Reach,
-    /// Score requests per second. With --find-max, the search starts at this rate.
+    /// Requests for slates per second. With --find-max, the search starts at this rate.
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=200_000))]
     rate: u32,
     /// Search for the highest rate at which no request fails and 99 % of the replies come within --p99-ms.
@@ -41,7 +38,7 @@ pub(crate) struct Args {
     /// Run the load for this many seconds before each measurement begins.
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=600))]
     warm_up: u32,
-    /// A score request or a claim fails if it has no reply after this time, such as 1s. The default is in milliseconds.
+    /// A call fails if it has no reply after this time, such as 1s. The default is in milliseconds.
     #[arg(long = "timeout", value_name = "TIME")]
     #[arg(default_value_t = 250, value_parser = typed::milliseconds_within::<1, 60_000>)]
     timeout_ms: u64,
@@ -57,15 +54,12 @@ pub(crate) struct Args {
     /// How many of the candidates are promoted by a campaign.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(0..=500))]
     promoted: u16,
-    /// How the requests get their placements. The default is `slate`, or `offers` if --claims is given.
-    #[arg(long)]
-    flow: Option<Flow>,
+    /// How the requests get their placements.
+    #[arg(long, default_value = "slate")]
+    flow: Flow,
     /// The form in which the requests carry their candidates.
     #[arg(long, default_value = "packed")]
     lists: Lists,
-    /// Number of offers that each request claims. The default is 5.
-    #[arg(long,  value_parser = clap::value_parser!(u16).range(0..=100))]
-    claims: Option<u16>,
     /// The length of each slate. It must be less than --candidates.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..500))]
     slate_length: u16,
@@ -85,20 +79,13 @@ pub(crate) struct Args {
 
 impl Args {
     fn options(&self) -> Result<Options, Failure> {
-        let flow = match (self.flow, self.claims) {
-            (Some(Flow::Slate), Some(_)) => return Err(Failure::usage("--claims works only with --flow offers")),
-            (Some(Flow::Slate) | None, None) => Flow::Slate,
-            _ => Flow::Offers,
-        };
-        let Self { campaigns, candidates, promoted, reported, seed, .. } = *self;
-        let placements = self.claims.unwrap_or(PLACEMENTS_DEFAULT.min(candidates));
+        let Self { campaigns, candidates, promoted, flow, reported, seed, .. } = *self;
         let at_most = |option: &str, value: u16, limit_option: &str, limit: u32| match u32::from(value) <= limit {
             true => Ok(()),
             false => Err(Failure::usage(format!("{option} {value} must be at most {limit_option}, which is {limit}"))),
         };
         at_most("--promoted", promoted, "--candidates", candidates.into())?;
         at_most("--promoted", promoted, "--campaigns", campaigns)?;
-        at_most("--claims", placements, "--candidates", candidates.into())?;
         let length = self.slate_length;
         if length >= candidates {
             let rule = format!("--slate-length {length} must be less than --candidates, which is {candidates}");
@@ -109,8 +96,7 @@ impl Args {
         }
         let seconds = |seconds: u32| Duration::from_secs(seconds.into());
         let mut client = self.reach.config()?;
-        client.deadlines.score = Duration::from_millis(self.timeout_ms);
-        client.deadlines.claim = client.deadlines.score;
+        client.deadlines.slate = Duration::from_millis(self.timeout_ms);
         Ok(Options {
             client,
             connections: self.connections.into(),
@@ -120,7 +106,6 @@ impl Args {
                 promoted: promoted.into(),
                 flow,
                 lists: self.lists,
-                placements: placements.into(),
                 slate_length: length.into(),
                 reported,
                 name: format!("bench-{:08x}", SystemRng.u64() as u32),
@@ -150,7 +135,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let tell = |progress: Progress<'_>| match progress {
         Progress::Measuring(rate) => bar.set_message(format!("sending {rate:.0} requests per second")),
         Progress::Measured(trial) if args.find_max => {
-            let [p50, p99] = [trial.latency.p50_micros, trial.p99_micros()].map(|micros| micros as f64 / 1e3);
+            let [p50, p99] = [trial.latency.p50_micros, trial.latency.p99_micros].map(|micros| micros as f64 / 1e3);
             let failed = trial.unanswered();
             let rate = trial.rate_per_s;
             let line = format!("{rate:>8.0} per second: median {p50:.2} ms, 99 % within {p99:.2} ms, {failed} failed");
@@ -185,19 +170,16 @@ mod tests {
     fn mix(line: &str) -> Option<(Flow, Lists, u32)> {
         let args = Line::try_parse_from(["bench"].into_iter().chain(line.split_whitespace())).ok()?.args;
         let mix = args.options().ok()?.mix;
-        Some((mix.flow, mix.lists, mix.placements))
+        Some((mix.flow, mix.lists, mix.slate_length))
     }
 
     #[test]
     fn the_options_select_one_flow_and_contradictions_are_refused() {
         for (line, expected) in [
-            ("", Some((Flow::Slate, Lists::Packed, 5))),
-            ("--claims 2 --lists candidates", Some((Flow::Offers, Lists::Candidates, 2))),
-            ("--flow offers", Some((Flow::Offers, Lists::Packed, 5))),
+            ("", Some((Flow::Slate, Lists::Packed, 10))),
+            ("--flow scores --lists candidates", Some((Flow::Scores, Lists::Candidates, 10))),
             ("--flow slate --candidates 10 --promoted 5", None),
-            ("--flow slate --claims 1", None),
-            ("--claims 51", None),
-            ("--slate-length 49", Some((Flow::Slate, Lists::Packed, 5))),
+            ("--slate-length 49", Some((Flow::Slate, Lists::Packed, 49))),
             ("--slate-length 50", None),
         ] {
             assert_eq!(mix(line), expected, "{line}");

@@ -151,8 +151,8 @@ enum Command {
     ///
     /// `settled` is the money that has been billed, `planned` is what should have been billed by now, and `reserved` is
     /// held for placements. `threshold` shows how selective the campaign is. At 1 it promotes candidates whose value
-    /// for the price is above average, and at higher values it promotes fewer. `claimed` is the share of the campaign's
-    /// offers that rankers claim.
+    /// for the price is above average, and at higher values it promotes fewer. `placed` compares the real
+    /// placements with those that the scores predict. It departs from 100 % if rankers' own models build the slates.
     #[command(after_help = "Examples:
   andante campaign watch spring-ep
   andante campaign watch spring-ep --every 5s --count 12")]

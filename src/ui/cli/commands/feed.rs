@@ -53,9 +53,9 @@ enum Command {
     /// repeat some rows. The fields `shard` and `position` identify a row.
     #[command(after_help = read::HELP)]
     Read(read::Args),
-    /// Print the decisions and claims for a sample of listeners as JSON lines.
+    /// Print the decisions and their placements for a sample of listeners as JSON lines.
     ///
-    /// The nodes record them only while the command runs. The field `type` is `decision` or `claim`. It is `dropped`
+    /// The nodes record them only while the command runs. The field `type` is `decision`, or `claim` for a placement. It is `dropped`
     /// if records were lost because the output was too slow, and `unreachable` if a node has stopped answering.
     #[command(after_help = decisions::HELP)]
     Decisions(decisions::Args),

@@ -25,7 +25,8 @@ use andante_ui_shared::{
 };
 use serde::Serialize;
 
-use super::claim::FILE_BYTES_MAX;
+/// The most that is read from standard input for `-`.
+const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Shorter streams are rare: perhaps their length was told in seconds.
 const SHORT_MS: u64 = 1_000;
@@ -36,11 +37,11 @@ const SHORT_MS: u64 = 1_000;
   andante outcome TOKEN --kind stream --length 3m --last
   andante outcome TOKEN --kind skip --length 12s --last
   andante outcome TOKEN --kind not-used
-  andante claim --json QUOTE | andante outcome - --kind impression
+  andante score --file request.json --json | andante outcome - --kind impression
   andante outcome --file events.csv")]
 pub(crate) struct Args {
-    /// The tokens of the placements, as printed by `andante score --build-slate` or `andante claim`. With `-`, the command
-    /// reads the --json output of either from standard input. Required unless --file is given.
+    /// The tokens of the placements, as printed by `andante score`. With `-`, the command reads the --json output of
+    /// `andante score` from standard input. Required unless --file is given.
     #[arg(required_unless_present = "file", value_name = "TOKEN")]
     tokens: Vec<String>,
     /// What happened to the placements. Required unless --file is given.
@@ -145,7 +146,7 @@ impl Args {
                 let event =
                     |token| OutcomeEvent { token, kind, stream_ms, last: self.last, new_listener: self.new_listener };
                 let tokens = match &self.tokens[..] {
-                    [dash] if dash == "-" => claimed_tokens(&read_bounded(Path::new("-"), FILE_BYTES_MAX)?),
+                    [dash] if dash == "-" => slate_tokens(&read_bounded(Path::new("-"), FILE_BYTES_MAX)?),
                     typed => typed_tokens(typed),
                 };
                 let tokens = tokens.map_err(Failure::usage)?;
@@ -167,15 +168,15 @@ fn typed_tokens(typed: &[String]) -> Result<Vec<String>, String> {
     Ok(tokens)
 }
 
-/// The tokens in the output of `andante claim --json`, or those of the promoted tracks in a slate.
-fn claimed_tokens(text: &str) -> Result<Vec<String>, String> {
+/// The tokens of the promoted tracks in the output of `andante score --json`.
+fn slate_tokens(text: &str) -> Result<Vec<String>, String> {
     let document = Document::new(text);
     let read = || -> Result<Vec<String>, JsonError> {
         let mut tokens = Vec::new();
         for reply in document.values()? {
-            let [results, tracks] = reply.fields(["results", "tracks"])?;
-            for result in results.or(tracks).map(Node::items).transpose()?.unwrap_or_default() {
-                if let [Some(placement)] = result.fields(["placement"])?
+            let [tracks] = reply.fields(["tracks"])?;
+            for track in tracks.map(Node::items).transpose()?.unwrap_or_default() {
+                if let [Some(placement)] = track.fields(["placement"])?
                     && let Ok([Some(token)]) = placement.fields(["token"])
                 {
                     tokens.push(token.text()?);
@@ -185,7 +186,7 @@ fn claimed_tokens(text: &str) -> Result<Vec<String>, String> {
         Ok(tokens)
     };
     let tokens = read().ok().filter(|tokens| !tokens.is_empty());
-    tokens.ok_or_else(|| "standard input has no placement. Pipe in the output of `andante claim --json` or `andante score --build-slate --json`".to_owned())
+    tokens.ok_or_else(|| "standard input has no placement. Pipe in the output of `andante score --json`".to_owned())
 }
 
 /// The highest code of a report's results is the command's.
@@ -250,13 +251,12 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_taken_from_the_placements_of_claims_and_slates() {
-        let claim = r#"{"results": [{"status": "EXPIRED"}, {"status": "PLACED", "placement": {"token": "-_8AAQ"}}]}"#;
-        assert_eq!(claimed_tokens(&format!("{claim}\n{claim}")), Ok(vec!["-_8AAQ".to_owned(); 2]));
+    fn tokens_are_taken_from_the_placements_of_slates() {
         let slate = r#"{"tracks": [{"placement": null}, {"placement": {"token": "-_8AAQ"}}], "displaced": []}"#;
-        assert_eq!(claimed_tokens(slate), Ok(vec!["-_8AAQ".to_owned()]));
-        for other in ["", "placement of a", r#"{"results": [{"status": "EXPIRED"}]}"#] {
-            assert!(claimed_tokens(other).is_err_and(|why| why.contains("andante claim --json")), "{other}");
+        assert_eq!(slate_tokens(slate), Ok(vec!["-_8AAQ".to_owned()]));
+        assert_eq!(slate_tokens(&format!("{slate}\n{slate}")), Ok(vec!["-_8AAQ".to_owned(); 2]));
+        for other in ["", "placement of a", r#"{"tracks": [{"placement": null}]}"#] {
+            assert!(slate_tokens(other).is_err_and(|why| why.contains("andante score --json")), "{other}");
         }
     }
 

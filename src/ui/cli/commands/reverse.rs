@@ -29,7 +29,7 @@ const PLACES_SHOWN: usize = 5;
   andante reverse TOKEN --reason \"streaming farm\"
   andante reverse --file fraud.csv --reason \"streaming farm\"")]
 pub(crate) struct Args {
-    /// The tokens or the placement ids of the plays, as printed by `andante claim`. Required unless --file is given.
+    /// The tokens or the placement ids of the plays, as printed by `andante score`. Required unless --file is given.
     #[arg(required_unless_present = "file", value_name = "TOKEN")]
     tokens: Vec<String>,
     /// Why the plays are reversed, in up to 200 bytes. The feed shows it. Required.

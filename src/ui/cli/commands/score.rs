@@ -1,23 +1,25 @@
 //! `andante score`.
 
-mod slate;
+mod request_file;
 mod slate_view;
-pub(super) mod view;
+mod view;
 
 use std::{path::PathBuf, process::ExitCode};
 
-use andante_api::v1::ScoreRequest;
-use andante_files::{json::Document, value};
+use andante_api::v1::{BuildSlateRequest, FinishSlateRequest, GetScoresRequest};
+use andante_client::CallError;
+use andante_files::value;
 use andante_ui_shared::{
     connect::Common,
     failure::Failure,
     input::read_bounded,
-    json,
     output::Output,
-    score::{Candidates, candidates, completed},
+    score::{Candidates, ScoresJson, candidates, completed},
     typed,
     wording::Wording,
 };
+
+use self::{request_file::read_request, slate_view::Shown};
 
 /// Largest request file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -27,9 +29,11 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[command(after_help = "Examples:
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.1 --slate-length 1
   andante score --listener anna --market SE --candidate seed:2,b:1,nl-01:0.9 --slate-length 2 --own-slate --pinned seed
-  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --offers --slate-length 1
+  andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --slate-length 1 --scores
+  andante score --listener anna --market SE --candidate other-7:1.1,nl-01:0.9 --slate-length 1 --proposal nl-01
   andante score --listener anna --market SE --candidate nl-01:0.9,other-7:1.4 --slate-length 1 --explain
   andante score --file request.json --json")]
+#[command(group = clap::ArgGroup::new("own").multiple(true))]
 pub(crate) struct Args {
     /// A stable, pseudonymous id of the listener. Required unless --file is given.
     #[arg(long, required_unless_present = "file")]
@@ -51,24 +55,26 @@ pub(crate) struct Args {
     candidates: Vec<Candidates>,
     /// Get the finished slate of --slate-length tracks, as a ranker does. Each promoted track has a token for `andante
     /// outcome`, and its price is reserved. This is the default.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["scores", "explain", "proposal"])]
     build_slate: bool,
-    /// Like --build-slate, but the first --slate-length candidates are your slate, and keep their order.
-    #[arg(long)]
+    /// Treat the first --slate-length candidates as your slate, which keeps its order.
+    #[arg(long, group = "own")]
     own_slate: bool,
     /// The tracks of your own slate that promotion must not displace.
-    #[arg(long = "pinned", value_name = "TRACK,...", value_delimiter = ',', requires = "own_slate")]
+    #[arg(long = "pinned", value_name = "TRACK,...", value_delimiter = ',', requires = "own")]
     pinned_track_ids: Vec<String>,
-    /// Request offers, which reserve nothing until you claim them. The table ranks the tracks by `boosted`, which is
-    /// relevance × (1 + score).  --explain, --dry-run and --cutoff imply this.
+    /// Show each candidate's score instead of a slate. A score of 0.25 asks your model to treat the track as 25 % more
+    /// relevant. This changes nothing in the cluster.
     #[arg(long)]
-    offers: bool,
-    /// Show what each campaign decided about its tracks, and why.
+    scores: bool,
+    /// Also show what each campaign decides about its tracks, and why. It implies --scores.
     #[arg(long)]
     explain: bool,
-    /// Make a trial, from which the node learns nothing. Its offers cannot be claimed.
-    #[arg(long)]
-    dry_run: bool,
+    /// Finish the slate that your model has built with the scores. Only a track that it adds to your own slate can get a
+    /// token. It implies --own-slate.
+    #[arg(long, value_name = "TRACK,...", value_delimiter = ',', group = "own")]
+    #[arg(conflicts_with_all = ["scores", "explain"])]
+    proposal: Vec<String>,
     /// The listener's group in your experiment, from 0 to 65535. Default: 0, which means no experiment.
     #[arg(long)]
     arm: Option<u16>,
@@ -76,10 +82,6 @@ pub(crate) struct Args {
     /// the file has it.
     #[arg(long, value_name = "N", value_parser = typed::count)]
     slate_length: Option<u32>,
-    /// The lowest relevance in the slate that your own rules build without promotion. Default: the slate has the most
-    /// relevant candidates.
-    #[arg(long, value_name = "RELEVANCE", value_parser = value::decimal)]
-    cutoff: Option<f64>,
     /// Do not promote the candidates down to this rank, because the listener would soon hear them anyway.
     #[arg(long, value_name = "RANK", value_parser = typed::count)]
     organic_depth: Option<u32>,
@@ -92,7 +94,7 @@ pub(crate) struct Args {
     /// The name of the model that computed the relevances. Default: none.
     #[arg(long)]
     model: Option<String>,
-    /// Read a ScoreRequest from this JSON file, or from standard input for `-`. Options override the file. Its
+    /// Read a BuildSlateRequest from this JSON file, or from standard input for `-`. Options override the file. Its
     /// `history` has the listener's promotions for the frequency caps, as the lists `campaigns` and `times_ms`.
     #[arg(long, short)]
     file: Option<PathBuf>,
@@ -106,24 +108,55 @@ pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
     if request.slate_length == 0 {
         return Err(Failure::usage("the number of tracks that you will play is missing. Add --slate-length").into());
     }
-    if args.build_slate || args.own_slate || !request.offers {
-        let pinned = args.pinned_track_ids.iter().map(|track| value::clean(track)).collect();
-        let request = slate::request(request, args.own_slate, pinned)?;
-        slate::build(&args.common.client()?, &request, output, &wording).await?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let answer = args.common.client()?.score(request.clone()).await;
-    let answer = answer.map_err(|error| Failure::from(error).worded(&wording))?;
-    output.result(&answer, |answer| view::describe(&request, answer))?;
+    let failure = |error: CallError| Failure::from(error).worded(&wording);
+    let slate = match args.call(request)? {
+        Call::Scores(request) => {
+            let response = args.common.client()?.get_scores(&request).await.map_err(failure)?;
+            output.result(&ScoresJson::from(&response), |_| view::describe(&request, &response))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        Call::Build(request) => args.common.client()?.request_slate(&request).await.map_err(failure)?,
+        Call::Finish(request) => {
+            args.common.client()?.finish_slate(&request).await.map_err(failure)?.slate.unwrap_or_default()
+        }
+    };
+    output.result(&Shown::of(&slate), Shown::describe)?;
     Ok(ExitCode::SUCCESS)
 }
 
+/// The call that the options select.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Call {
+    Build(BuildSlateRequest),
+    Scores(GetScoresRequest),
+    Finish(FinishSlateRequest),
+}
+
 impl Args {
-    pub(crate) fn request(&self) -> anyhow::Result<ScoreRequest> {
+    pub(crate) fn call(&self, request: BuildSlateRequest) -> Result<Call, Failure> {
+        if self.scores || self.explain {
+            return Ok(Call::Scores(GetScoresRequest { slate: Some(request), explain: self.explain }));
+        }
+        if self.proposal.is_empty() {
+            return Ok(Call::Build(request));
+        }
+        let candidates = view::candidates(&request);
+        let mut proposal = Vec::new();
+        for track in &self.proposal {
+            let track = value::clean(track);
+            let Some(position) = candidates.iter().position(|(track_id, _)| **track_id == track) else {
+                return Err(Failure::usage(format!("--proposal has the track {track:?}, which is not a candidate")));
+            };
+            proposal.push(position as u32);
+        }
+        Ok(Call::Finish(FinishSlateRequest { slate: Some(request), proposal, seed: 0 }))
+    }
+
+    pub(crate) fn request(&self) -> anyhow::Result<BuildSlateRequest> {
         let mut request = match &self.file {
             Some(path) => read_request(&read_bounded(path, FILE_BYTES_MAX)?)
                 .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?,
-            None => ScoreRequest::default(),
+            None => BuildSlateRequest::default(),
         };
         for (field, given) in [
             (&mut request.listener_id, &self.listener),
@@ -139,30 +172,18 @@ impl Args {
             request.candidates = self.candidates.iter().flat_map(|Candidates(list)| list.clone()).collect();
             (request.track_ids, request.relevances) = (Vec::new(), Vec::new());
         }
-        request.explain |= self.explain;
-        request.dry_run |= self.dry_run;
         request.arm = self.arm.map_or(request.arm, u32::from);
         request.slate_length = self.slate_length.unwrap_or(request.slate_length);
-        request.cutoff = self.cutoff.unwrap_or(request.cutoff);
         request.organic_depth = self.organic_depth.unwrap_or(request.organic_depth);
         request.promoted_recently = self.promoted_recently.unwrap_or(request.promoted_recently);
         if !self.skipped_track_ids.is_empty() {
             request.skipped_track_ids = self.skipped_track_ids.iter().map(|track| value::clean(track)).collect();
         }
-        request.offers |= self.offers || request.explain || request.dry_run || request.cutoff != 0.0;
-        Ok(completed(request))
-    }
-}
-
-fn read_request(text: &str) -> Result<ScoreRequest, String> {
-    let document = Document::new(text);
-    let requests = document.values()?;
-    match requests[..] {
-        [request] => json::record("ScoreRequest", request).map(|(request, _)| request),
-        [] => Err("the file contains no request".to_owned()),
-        [_, second, ..] => {
-            Err(format!("line {}: a second request starts here, but the file may have only one", second.line()))
+        if !self.pinned_track_ids.is_empty() {
+            request.pinned_track_ids = self.pinned_track_ids.iter().map(|track| value::clean(track)).collect();
         }
+        request.own_slate |= self.own_slate || !self.proposal.is_empty();
+        Ok(completed(request))
     }
 }
 
@@ -180,9 +201,9 @@ mod tests {
         r#"{"track_id": "t-2", "relevance": 4}]}"#,
     );
 
-    fn plain() -> ScoreRequest {
+    fn plain() -> BuildSlateRequest {
         let of = |track: &str, relevance| Candidate { track_id: track.into(), relevance };
-        ScoreRequest {
+        BuildSlateRequest {
             listener_id: "anna".into(),
             surface: "mix".into(),
             market: "SE".into(),
@@ -249,11 +270,11 @@ mod tests {
         args: Args,
     }
 
-    fn request(args: &[&str]) -> ScoreRequest {
+    fn request(args: &[&str]) -> BuildSlateRequest {
         let cli = Cli::try_parse_from([&["cli"][..], args].concat()).expect("is right");
         let request = cli.args.request().expect("is right");
         assert!(request.request_id.starts_with("cli-"), "{request:?}");
-        ScoreRequest { request_id: String::new(), ..request }
+        BuildSlateRequest { request_id: String::new(), ..request }
     }
 
     #[test]
@@ -263,42 +284,71 @@ mod tests {
         let path = file.path().to_str().expect("is text");
         let changed = |args: &[&str]| request(&[&["--file", path][..], args].concat());
         assert_eq!(changed(&[]), plain());
-        assert_eq!(changed(&["--slate-length", "2"]), ScoreRequest { slate_length: 2, ..plain() });
-        assert_eq!(changed(&["--surface", "radio"]), ScoreRequest { surface: "radio".into(), ..plain() });
-        assert_eq!(changed(&["--market", "no"]), ScoreRequest { market: "NO".into(), ..plain() });
-        assert_eq!(changed(&["--listener", "ben"]), ScoreRequest { listener_id: "ben".into(), ..plain() });
-        assert_eq!(changed(&["--model", ""]), ScoreRequest { model: String::new(), ..plain() });
+        assert_eq!(changed(&["--slate-length", "2"]), BuildSlateRequest { slate_length: 2, ..plain() });
+        assert_eq!(changed(&["--surface", "radio"]), BuildSlateRequest { surface: "radio".into(), ..plain() });
+        assert_eq!(changed(&["--market", "no"]), BuildSlateRequest { market: "NO".into(), ..plain() });
+        assert_eq!(changed(&["--listener", "ben"]), BuildSlateRequest { listener_id: "ben".into(), ..plain() });
+        assert_eq!(changed(&["--model", ""]), BuildSlateRequest { model: String::new(), ..plain() });
         let candidates = vec![Candidate { track_id: "x".into(), relevance: 1.0 }];
-        assert_eq!(changed(&["--candidate", "x:1"]), ScoreRequest { candidates, ..plain() });
+        assert_eq!(changed(&["--candidate", "x:1"]), BuildSlateRequest { candidates, ..plain() });
     }
 
     #[test]
     fn options_alone_have_their_defaults() {
         let scored = request(&["--listener", "anna", "--market", "SE", "--candidate", "t-1:0.9, t-2:4"]);
         let expected =
-            ScoreRequest { surface: "radio".into(), slate_length: 0, arm: 0, model: String::new(), ..plain() };
+            BuildSlateRequest { surface: "radio".into(), slate_length: 0, arm: 0, model: String::new(), ..plain() };
         assert_eq!(scored, expected);
         assert!(Cli::try_parse_from(["cli", "--listener", "anna", "--market", "SE"]).is_err(), "without candidates");
     }
 
+    fn call(options: &str) -> Result<Call, String> {
+        let line = format!("cli --listener anna --market SE --candidate a:1,b:0.9,c:-0.003 --slate-length 2 {options}");
+        let args = Cli::try_parse_from(line.split_whitespace()).map_err(|error| error.to_string())?.args;
+        args.call(args.request().expect("is right")).map_err(|failure| failure.to_string())
+    }
+
     #[test]
-    fn the_options_that_only_offers_have_imply_them() {
-        let typed = ["--listener", "anna", "--market", "SE", "--candidate", "t-1:0.9,t-2:-0.003"];
-        assert!(!request(&typed).offers);
-        for option in ["--offers", "--explain", "--dry-run", "--cutoff=0.5"] {
-            assert!(request(&[&typed[..], &[option]].concat()).offers, "{option}");
+    fn the_options_select_one_call() {
+        assert!(matches!(call(""), Ok(Call::Build(request)) if !request.own_slate));
+        assert!(
+            matches!(call("--own-slate --pinned a"), Ok(Call::Build(request)) if request.pinned_track_ids == ["a"])
+        );
+        assert!(matches!(call("--scores --own-slate"), Ok(Call::Scores(request)) if !request.explain));
+        assert!(matches!(call("--explain"), Ok(Call::Scores(request)) if request.explain));
+        let Ok(Call::Finish(request)) = call("--proposal c,a --pinned a") else { panic!("finishes the slate") };
+        assert_eq!((request.proposal, request.slate.expect("is set").own_slate), (vec![2, 0], true));
+        for (options, expected) in [
+            ("--proposal a,x", "\"x\", which is not a candidate"),
+            ("--proposal a,c --explain", "cannot be used with"),
+            ("--build-slate --scores", "cannot be used with"),
+            ("--pinned a", "--own-slate"),
+            ("--arm 65536", "65536"),
+        ] {
+            let error = call(options).expect_err(options);
+            assert!(error.contains(expected), "{options}: {error}");
         }
-        assert!(Cli::try_parse_from([&["cli"][..], &typed, &["--arm", "65536"]].concat()).is_err());
+    }
+
+    #[test]
+    fn a_file_may_have_a_history_but_no_field_of_another_call() {
+        let request = read_request(r#"{"history": {"campaigns": ["c"], "times_ms": [1]}}"#).expect("is right");
+        assert_eq!(request.history.expect("is kept").campaigns, ["c"]);
+        for field in ["slots", "offers", "dry_run", "cutoff"] {
+            let error = read_request(&format!("{{\"{field}\": 1}}")).expect_err(field);
+            assert!(error.contains(&format!("unknown field `{field}`")), "{error}");
+        }
     }
 
     #[test]
     fn typed_candidates_replace_the_packed_lists_of_a_file() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(&file, r#"{"trackIds": ["t"], "relevances": [0.5], "offers": true, "arm": 2}"#).expect("writes");
+        std::fs::write(&file, r#"{"trackIds": ["t"], "relevances": [0.5], "ownSlate": true, "arm": 2}"#)
+            .expect("writes");
         let path = file.path().to_str().expect("is text");
         assert_eq!(request(&["--file", path]).track_ids, ["t"]);
         let asked = request(&["--file", path, "--candidate", "x:1"]);
-        assert_eq!((asked.offers, asked.arm, asked.track_ids, asked.relevances), (true, 2, vec![], vec![]));
+        assert_eq!((asked.own_slate, asked.arm, asked.track_ids, asked.relevances), (true, 2, vec![], vec![]));
         assert_eq!(asked.candidates, [Candidate { track_id: "x".into(), relevance: 1.0 }]);
     }
 }

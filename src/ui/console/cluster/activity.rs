@@ -20,8 +20,7 @@ const SHORTEST_MS: u64 = 600_000;
 /// Older events are folded away.
 const EVENTS_SHOWN: usize = 10;
 /// Each method with its title and the class of its line.
-const METHODS: [(&str, &str, &str); 3] =
-    [("Score", "Scores", "actual"), ("Claim", "Claims", "plan"), ("Report", "Reports", "third")];
+const METHODS: [(&str, &str, &str); 2] = [("Score", "Scores", "actual"), ("Report", "Reports", "third")];
 
 #[derive(Template)]
 #[template(path = "cluster/activity.html")]

@@ -6,7 +6,7 @@ use andante_ui_shared::time::roughly;
 use crate::text::count;
 
 /// The methods in the order in which they are shown, each with what its calls are named.
-const METHODS: [(&str, &str); 3] = [("Score", "scores"), ("Claim", "claims"), ("Report", "reports")];
+const METHODS: [(&str, &str); 2] = [("Score", "scores"), ("Report", "reports")];
 const NO_VALUE: &str = "–";
 
 pub(super) struct Traffic {

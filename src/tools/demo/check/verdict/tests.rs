@@ -7,8 +7,7 @@ use super::{super::record::NodeWitness, *};
 /// Makes the request with this number, as a ranker with this habit does.
 fn ask(witness: &NodeWitness, habit: &str, number: u8) {
     let listener = if habit == "one listener" { 0 } else { number % 20 };
-    let request =
-        v1::ScoreRequest { listener_id: listener.to_string(), offers: true, slate_length: 1, ..Default::default() };
+    let request = v1::BuildSlateRequest { listener_id: listener.to_string(), slate_length: 1, ..Default::default() };
     let history = match habit {
         "history_never_grows" | "concurrent histories" | "a new history in each run" => Some(0),
         "keeps histories" => Some(usize::from(number / 20)),

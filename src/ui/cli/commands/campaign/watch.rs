@@ -53,7 +53,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     };
     output.note(format_args!(
         "{:<24} {:>14} {:>14} {:>14} {:>14} {:>9} {:>7}  {:<9} explanation",
-        "time", "settled", "planned", "reserved", "budget", "threshold", "claimed", "state"
+        "time", "settled", "planned", "reserved", "budget", "threshold", "placed", "state"
     ));
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
@@ -75,7 +75,7 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
                 money(p.open_micros),
                 money(p.budget_micros),
                 p.mu,
-                claimed(p.claimed_share),
+                placed(p.claimed_share),
                 standing(p.phase(), p.state()),
                 in_line(&explanation(&p.explanation, pace))
             )
@@ -89,8 +89,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The claimed share in percent. An older node does not measure it and sends 0.
-fn claimed(share: f64) -> String {
+/// The real placements in percent of the predicted ones. An older node does not measure it and sends 0.
+fn placed(share: f64) -> String {
     if share > 0.0 { format!("{:.1}%", share * 100.0) } else { "-".to_owned() }
 }
 

@@ -9,18 +9,18 @@ use serde::Serialize;
 
 use super::view;
 
-/// The JSON has the names of the API. It has no hold-outs, because the command asks for none.
+/// The JSON has the names of the API.
 #[derive(Debug, Serialize)]
 pub(super) struct Shown<'a> {
     tracks: Vec<Track<'a>>,
     displaced: Vec<Track<'a>>,
+    held_out: &'a [Placement],
     refused: Vec<Refused<'a>>,
     listener_cost: f64,
     coverage: Coverage,
     used_history: bool,
     invalid_candidates: u32,
-    #[serde(skip)]
-    is_own: bool,
+    kept_own_slate: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -50,20 +50,21 @@ impl<'a> Shown<'a> {
             owner: &track.owner,
             opt_in: track.opt_in,
         };
-        let refused = |offer: &'a RefusedOffer| Refused {
-            track_id: &offer.track_id,
-            campaign: &offer.campaign,
-            status: offer.status(),
+        let refused = |refused: &'a RefusedOffer| Refused {
+            track_id: &refused.track_id,
+            campaign: &refused.campaign,
+            status: refused.status(),
         };
         Self {
             tracks: slate.tracks.iter().map(track).collect(),
             displaced: slate.displaced.iter().map(track).collect(),
+            held_out: &slate.held_out,
             refused: slate.refused.iter().map(refused).collect(),
             listener_cost: slate.listener_cost,
             coverage: slate.coverage.clone().unwrap_or_default(),
             used_history: slate.used_history,
             invalid_candidates: slate.invalid_candidates,
-            is_own: slate.kept_own_slate,
+            kept_own_slate: slate.kept_own_slate,
         }
     }
 
@@ -80,14 +81,15 @@ impl<'a> Shown<'a> {
         }
         let mut lines = vec![table.to_string()];
         lines.extend(self.tracks.iter().filter_map(|track| track.placement).map(view::placement));
+        lines.extend(self.held_out.iter().map(view::placement));
         for Refused { track_id, campaign, status } in &self.refused {
             lines.push(format!("campaign {campaign} got no token for {}: {}", in_line(track_id), json::name(status)));
         }
-        if self.displaced.is_empty() && self.is_own {
+        if self.displaced.is_empty() && self.kept_own_slate {
             let rule = "Candidates within the first --slate-length by relevance are never promoted";
             lines.push(format!("no track was promoted. {rule}"));
         } else if self.displaced.is_empty() {
-            lines.push("no track was promoted. To see why, ask with --offers --explain instead".to_owned());
+            lines.push("no track was promoted. To see why, ask with --explain instead".to_owned());
         } else {
             let displaced: Vec<&str> = self.displaced.iter().map(|track| track.track_id).collect();
             let percent = 100.0 * self.listener_cost;
@@ -107,11 +109,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_sorted_slate_without_promotion_points_to_offers() {
+    fn only_a_sorted_slate_without_promotion_points_to_the_explanation() {
         for kept_own_slate in [false, true] {
             let slate = BuildSlateResponse { kept_own_slate, ..Default::default() };
             let text = Shown::of(&slate).describe();
-            assert_eq!(text.contains("--offers --explain"), !kept_own_slate, "{text}");
+            assert_eq!(text.contains("--explain"), !kept_own_slate, "{text}");
             assert_eq!(text.contains("by relevance are never promoted"), kept_own_slate, "{text}");
         }
     }

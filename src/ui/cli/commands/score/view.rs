@@ -2,9 +2,8 @@
 
 use andante_api::{
     json::token_to_text,
-    v1::{CampaignDecision, Coverage, Offer, Placement, ScoreRequest, ScoreResponse},
+    v1::{BuildSlateRequest, CampaignDecision, Coverage, GetScoresRequest, GetScoresResponse, Placement},
 };
-use andante_client::Ranking;
 use andante_ui_shared::{
     json,
     look::{self, in_line, money},
@@ -12,21 +11,16 @@ use andante_ui_shared::{
     time,
 };
 
-pub(super) fn describe(request: &ScoreRequest, response: &ScoreResponse) -> String {
-    let mut lines = vec![ranking(request, response)];
+pub(super) fn describe(request: &GetScoresRequest, response: &GetScoresResponse) -> String {
+    let candidates = request.slate.as_ref().map(candidates).unwrap_or_default();
+    let mut lines = vec![scores(&candidates, response)];
     if request.explain {
         lines.push(decisions(&response.decisions));
         lines.extend(omitted_decisions(response));
     }
-    lines.extend(response.offers.iter().map(offer));
-    if request.dry_run {
-        lines.push("this was a dry run, so nothing can be claimed".into());
-    } else if !response.offers.is_empty() {
-        let expiry = time::show(response.offers_expire_ms);
-        lines.push(format!("claim the offers that you use with `andante claim` before {expiry}"));
-    } else {
+    if response.scores.iter().all(|score| *score == 0.0) {
         let hint = if request.explain { "" } else { ". Add --explain to see why" };
-        lines.push(format!("no campaign made an offer{hint}"));
+        lines.push(format!("no track has a score{hint}"));
     }
     lines.extend(coverage(response.coverage.as_ref()));
     lines.join("\n")
@@ -41,7 +35,7 @@ pub(super) fn coverage(coverage: Option<&Coverage>) -> Vec<String> {
 }
 
 /// A placement with its token on the second line, and its id on the third.
-pub(crate) fn placement(placement: &Placement) -> String {
+pub(super) fn placement(placement: &Placement) -> String {
     let Placement { track_id, campaign, .. } = placement;
     let track = in_line(track_id);
     let token = token_to_text(&placement.token);
@@ -55,29 +49,17 @@ pub(crate) fn placement(placement: &Placement) -> String {
     format!("placement of {track} for campaign {campaign}{price}, billable until {expiry}\n  token {token}\n  id {id}")
 }
 
-fn offer(offer: &Offer) -> String {
-    let track = in_line(&offer.track_id);
-    let owner = in_line(&offer.owner);
-    let price = money(offer.price_micros);
-    let campaign = &offer.campaign;
-    let quote = token_to_text(&offer.quote);
-    if offer.protects {
-        return format!("{track} is in the slate anyway and stays there, because campaign {campaign} contains it");
-    }
-    let terms = if offer.opt_in { "as an opt-in".to_owned() } else { format!("at {price}") };
-    let quote = if quote.is_empty() { quote } else { format!("\n  quote {quote}") };
-    format!("offer for {track} from campaign {campaign} of {owner} {terms}{quote}")
+/// The tracks and relevances of a request in either form.
+pub(super) fn candidates(request: &BuildSlateRequest) -> Vec<(&String, f64)> {
+    let listed = request.candidates.iter().map(|candidate| (&candidate.track_id, candidate.relevance));
+    listed.chain(request.track_ids.iter().zip(request.relevances.iter().copied())).collect()
 }
 
-/// The candidates of a request, in the order that the offers give them.
-fn ranking(request: &ScoreRequest, response: &ScoreResponse) -> String {
-    let listed = request.candidates.iter().map(|candidate| (&candidate.track_id, candidate.relevance));
-    let candidates = listed.chain(request.track_ids.iter().zip(request.relevances.iter().copied()));
-    let mut table = look::table(["track", "relevance", "score", "boosted", "campaign"]);
-    for track in Ranking::new(candidates, response.offers.clone()).tracks() {
-        let Offer { score, campaign, .. } = track.offer.clone().unwrap_or_default();
-        let [relevance, score, boosted] = [track.relevance, score, track.lifted()].map(|value| format!("{value:.4}"));
-        table.add_row([track.track_id.clone(), relevance, score, boosted, campaign]);
+fn scores(candidates: &[(&String, f64)], response: &GetScoresResponse) -> String {
+    let mut table = look::table(["track", "relevance", "score", "protected"]);
+    for (position, ((track_id, relevance), score)) in (0..).zip(candidates.iter().zip(&response.scores)) {
+        let protected = if response.protected_candidates.contains(&position) { "yes" } else { "no" };
+        table.add_row([(*track_id).clone(), format!("{relevance:.4}"), format!("{score:.4}"), protected.to_owned()]);
     }
     table.to_string()
 }
@@ -103,7 +85,6 @@ fn decisions(decisions: &[CampaignDecision]) -> String {
 mod tests {
     use super::*;
     use andante_api::v1::{self, DecisionReason};
-    use andante_client::RankRequest;
 
     fn placed() -> Placement {
         Placement {
@@ -116,21 +97,12 @@ mod tests {
     }
 
     #[test]
-    fn offers_are_shown_in_the_order_of_the_ranking_with_their_explanation() {
-        let request = RankRequest::new("anna", "radio", "SE", [("t2", 1.0), ("t1", 0.9)]);
-        let answer = ScoreResponse {
-            offers: vec![Offer {
-                candidate: 1,
-                track_id: "t1".into(),
-                score: 0.25,
-                campaign: "c".into(),
-                owner: "label".into(),
-                price_micros: 20_000,
-                quote: vec![1, 2, 3],
-                protects: false,
-                opt_in: false,
-            }],
-            offers_expire_ms: 30_000,
+    fn scores_are_shown_in_the_order_of_the_candidates_with_their_explanation() {
+        let track_ids = vec!["t2".into(), "t1".into()];
+        let slate = Some(BuildSlateRequest { track_ids, relevances: vec![1.0, 0.9], ..Default::default() });
+        let answer = GetScoresResponse {
+            scores: vec![0.0, 0.25],
+            protected_candidates: vec![0],
             decisions: vec![CampaignDecision {
                 track_id: "t2".into(),
                 campaign: "d".into(),
@@ -147,21 +119,18 @@ mod tests {
             }),
             ..Default::default()
         };
-        insta::assert_snapshot!(describe(&ScoreRequest { explain: true, ..(&request).into() }, &answer), @"
-        ┌─────────────────────────────────────────────────┐
-        │ track   relevance   score    boosted   campaign │
-        ╞═════════════════════════════════════════════════╡
-        │ t1      0.9000      0.2500   1.1250    c        │
-        │ t2      1.0000      0.0000   1.0000             │
-        └─────────────────────────────────────────────────┘
+        insta::assert_snapshot!(describe(&GetScoresRequest { slate, explain: true }, &answer), @"
+        ┌────────────────────────────────────────┐
+        │ track   relevance   score    protected │
+        ╞════════════════════════════════════════╡
+        │ t2      1.0000      0.0000   yes       │
+        │ t1      0.9000      0.2500   no        │
+        └────────────────────────────────────────┘
         ┌───────────────────────────────────────────────────────────────┐
         │ track   campaign   price   relevance needed   decision        │
         ╞═══════════════════════════════════════════════════════════════╡
         │ t2      d          0.01    1.5000             PACING: too low │
         └───────────────────────────────────────────────────────────────┘
-        offer for t1 from campaign c of label at 0.02
-          quote AQID
-        claim the offers that you use with `andante claim` before 1970-01-01T00:00:30Z
         1 of 2 shards answered
           shard 4: no answer before the deadline
         ");
@@ -169,12 +138,10 @@ mod tests {
 
     #[test]
     fn an_empty_answer_says_what_to_try_next() {
-        for (request, expected) in [
-            (ScoreRequest { dry_run: true, ..Default::default() }, "nothing can be claimed"),
-            (ScoreRequest { offers: true, ..Default::default() }, "no campaign made an offer. Add --explain"),
-            (ScoreRequest { explain: true, ..Default::default() }, "no campaign contains these tracks"),
-        ] {
-            let shown = describe(&request, &ScoreResponse::default());
+        for (explain, expected) in
+            [(false, "no track has a score. Add --explain"), (true, "no campaign contains these tracks")]
+        {
+            let shown = describe(&GetScoresRequest { slate: None, explain }, &GetScoresResponse::default());
             assert!(shown.contains(expected), "{shown}");
         }
     }
