@@ -4,6 +4,9 @@
 //! 2. [`Auction::contest`] lets the paid campaigns and then the opt-ins enter. It changes nothing.
 //! 3. If the caller takes tokens and a winner gets none, [`Auction::exclude`] prepares another contest.
 //! 4. [`Auction::conclude`] tells each cell how it has fared in the final contest, and measures the slate.
+//!
+//! A ranker's own model gets its scores from [`Auction::without_cutoff`]. For its proposal, [`Auction::expect`] follows the
+//! first step. The four steps then run for the tracks that the proposal adds.
 
 mod conclude;
 mod contest;
@@ -11,7 +14,7 @@ mod contest;
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     goal::GoalKind,
-    listener_cost::Ceiling,
+    listener_cost::{Ceiling, SlateCost},
     merge::Bid,
     score::need,
     slate::{Contest, Organic},
@@ -24,6 +27,7 @@ use crate::cell::{BidContext, CAPPED, Cell, Refusal, ScoreQuery, SlateBid};
 const CONTESTS_MAX: u32 = 16;
 
 /// A request as the auction sees it.
+#[derive(Clone, Copy)]
 pub struct AuctionRequest<'a> {
     /// What the cells know of the request.
     pub query: &'a ScoreQuery<'a>,
@@ -63,6 +67,8 @@ pub struct Auction {
     /// The candidate and the campaign of each bid that was taken out after a refusal.
     excluded: Vec<(u32, u64, Refusal)>,
     repetitions: u32,
+    /// For a proposal, what the auction by relevance has shown. The cells have counted that auction instead of this one.
+    expected: Option<SlateCost>,
 }
 
 /// The result of a contest.
@@ -90,17 +96,31 @@ impl Auction {
     /// Begins an auction. `protects_rivals` keeps paid campaigns from displacing each other's tracks.
     pub fn new(organic: &Organic, ceiling: Ceiling, protects_rivals: bool) -> Self {
         let context = BidContext { cutoff: organic.cutoff(), ceiling, has_choice: organic.has_many_candidates() };
-        Self {
-            context,
-            protects_rivals,
-            passes_out_of_reach: false,
-            cell_bids: Vec::new(),
-            paid: Vec::new(),
-            opt_ins: Vec::new(),
-            cap_rooms: Vec::new(),
-            excluded: Vec::new(),
-            repetitions: 0,
+        Self { context, protects_rivals, ..Self::default() }
+    }
+
+    /// An empty auction on the same terms, in which a campaign bids for a candidate whatever its relevance. A boost must still
+    /// exceed the least [`need`], so that the ceiling and pacing can stop a model that follows any score.
+    #[must_use]
+    pub fn without_cutoff(&self) -> Self {
+        let context = BidContext { cutoff: 0.0, ..self.context };
+        Self { context, protects_rivals: self.protects_rivals, ..Self::default() }
+    }
+
+    /// The highest boost for each of this many candidates, or 0.
+    pub fn scores(&self, candidates: usize) -> Vec<f64> {
+        let mut scores = vec![0.0f64; candidates];
+        for bid in self.paid.iter().chain(&self.opt_ins) {
+            let score = &mut scores[bid.candidate as usize];
+            *score = score.max(bid.score);
         }
+        scores
+    }
+
+    /// The query for the cells, which must not count a request twice.
+    #[inline]
+    fn for_cells<'q>(&self, query: &ScoreQuery<'q>) -> ScoreQuery<'q> {
+        ScoreQuery { is_dry_run: query.is_dry_run || self.expected.is_some(), ..*query }
     }
 
     /// Makes room for this many further bids, so that no list grows step by step.
@@ -127,7 +147,7 @@ impl Auction {
             cell.pass_out_of_reach(query, (track, relevance), need);
             return Err(DecisionReason::BoostCap);
         }
-        let bid = cell.bid_for_slate(query, self.context, (track, relevance))?;
+        let bid = cell.bid_for_slate(&self.for_cells(query), self.context, (track, relevance))?;
         self.cell_bids.push((candidate, entry, bid));
         if let Some(competing) = bid.to_bid(query, (candidate, entry), cell.key) {
             self.enter(competing, bid.is_opt_in(), bid.cap_room);

@@ -25,10 +25,9 @@ pub const DOMAIN: &str = "andante";
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Largest message with campaigns of a backup, twice the largest campaign with its maximum of open allowances.
 pub const BACKUP_MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Candidates per Score.
+/// Candidates per slate.
 pub const CANDIDATES_MAX: usize = 500;
-/// Quotes per Claim.
-pub const QUOTES_MAX: usize = CANDIDATES_MAX;
+
 /// The highest number of an experiment's arm.
 pub const ARM_MAX: u32 = u16::MAX as u32;
 /// The longest play that an event can report. No track lasts a day.

@@ -25,6 +25,9 @@ pub const CLUSTER_PAUSE: u32 = 9;
 /// From this level on a placement that counts for lift uses up the frequency cap when it is claimed, in both groups.
 pub const CAPPED_CLAIMS: u32 = 9;
 
+/// From this level on every leader paces a campaign whose placements depend on proposals.
+pub const PROPOSALS: u32 = 9;
+
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =
     "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";

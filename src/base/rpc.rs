@@ -190,12 +190,10 @@ impl Method {
 }
 
 rpcs! {
-    ScoreService {
-        Score: Some(Role::Score), READS, Scores;
-        Claim: Some(Role::Score), READS, Claims;
-    }
     SlateService {
         BuildSlate: Some(Role::Score), READS, Scores;
+        GetScores: Some(Role::Score), READS, Scores;
+        FinishSlate: Some(Role::Score), READS, Scores;
     }
     OutcomeService {
         Report: Some(Role::Outcome), WRITES, Outcomes;

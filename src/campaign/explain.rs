@@ -68,7 +68,7 @@ reasons! {
     SharedTrack: "other campaigns promote the same tracks at an equal or higher price",
     /// The reply had its share of promoted tracks.
     PromotedShare: "replies already contain the maximum share of promoted tracks",
-    /// The claim came after the slate had its share of promoted tracks.
+    /// A claim came after its slate was full. Only nodes before version 0.9.0 count this.
     SlateFull: "slates already contain the maximum share of promoted tracks",
     /// No token, because all of the unbilled budget is reserved.
     NothingFree: "the remaining budget is reserved for placements whose outcomes have not been reported yet",
@@ -76,8 +76,8 @@ reasons! {
     NoAllowance: "the campaign is waiting for its next allowance (a block of reserved budget)",
 
     // A diagnosis derives these.
-    /// The caller did not claim the offer.
-    NotClaimed: "the ranker claims too few of the campaign's offers",
+    /// The ranker's own model did not add the track, although its relevance and its score would have.
+    NotClaimed: "the ranker's model seldom follows the campaign's scores",
     /// Placements get no outcome.
     NotReported: "the ranker reports no outcomes for most placements",
     /// Outcomes arrive after their allowance has closed.

@@ -4,17 +4,19 @@
 
 mod filter;
 mod history;
+mod recent;
 
 pub use self::{
     filter::{Capped, FrequencyFilter},
     history::History,
+    recent::RecentPlacements,
 };
 pub use crate::book::heard::groups::{FrequencyLimit, Heard, Play};
 
-/// How many placements a slate of this size may have, rounded down. It is `None` if the caller gave no size.
-pub fn slate_placements(slate_size: u32, promoted_share: f64) -> Option<usize> {
+/// How many placements a slate of this size may have, rounded down.
+pub fn slate_placements(slate_size: u32, promoted_share: f64) -> usize {
     // In floating point, 100 × 0.29 is just below 29. The small addition keeps it from being rounded down to 28.
-    (slate_size > 0).then(|| (f64::from(slate_size) * promoted_share + 1e-9) as usize)
+    (f64::from(slate_size) * promoted_share + 1e-9) as usize
 }
 
 /// How many more promoted tracks a listener may have. A cap of 0 means no limit.
@@ -29,8 +31,7 @@ mod tests {
     #[test]
     fn a_slate_never_has_more_than_its_share() {
         for (size, share, placements) in [(10, 0.3, 3), (100, 0.29, 29), (10, 0.25, 2), (3, 0.3, 0), (7, 1.0, 7)] {
-            assert_eq!(slate_placements(size, share), Some(placements), "{share} of {size}");
+            assert_eq!(slate_placements(size, share), placements, "{share} of {size}");
         }
-        assert_eq!(slate_placements(0, 0.1), None);
     }
 }

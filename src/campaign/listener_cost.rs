@@ -11,11 +11,9 @@
 //! the whole cost. They therefore yield before any paid campaign does.
 
 mod load;
-mod usage;
 
 use self::load::Load;
-use self::usage::Reported;
-pub use self::usage::Usage;
+
 use crate::{
     limits::BOOST_CAP_DEFAULT,
     opt_in::{Allotment, OptInSlate, OptInTerms},
@@ -102,8 +100,6 @@ pub struct SlateCost {
     pub opt_ins: OptInSlate,
     /// What became of its unprotected tracks.
     pub displacement: Displacement,
-    /// If the caller chooses among offers, what it reports about its earlier ones.
-    pub usage: Option<Usage>,
 }
 
 /// Decayed sums over the slates of about the last five minutes.
@@ -156,7 +152,7 @@ pub struct CostMeter {
     /// The recent slates, decayed until `at_ms`.
     recent: Recent,
     at_ms: u64,
-    usage: Reported,
+
     /// The mean logarithm of the prices, and their number.
     log_price: f64,
     prices: f64,
@@ -195,21 +191,14 @@ impl CostMeter {
         Some(opt_ins.terms((paid_cost / limits.cost).max(load.paid_use_of_share(*limits)) >= CROWDING_SHARE))
     }
 
-    /// Counts a slate, and moves the ceilings. Returns the cost with which the slate has counted.
-    pub fn observe(&mut self, mut slate: SlateCost, monotonic_ms: u64) -> f64 {
-        let mut played_share = 1.0;
-        if let Some(reported) = slate.usage {
-            self.usage.add(reported, slate.displacement.displaced.into());
-            played_share = self.usage.played_share();
-            slate.cost *= self.usage.cost_factor();
-            slate.opt_ins.cost *= self.usage.cost_factor();
-        }
+    /// Counts a slate, and moves the ceilings.
+    pub fn observe(&mut self, slate: SlateCost, monotonic_ms: u64) {
         let latest = Recent {
             slates: 1.0,
             cost: slate.cost,
             opt_in_cost: slate.opt_ins.cost,
             tracks: slate.displacement.tracks.into(),
-            displaced: f64::from(slate.displacement.displaced) * played_share,
+            displaced: slate.displacement.displaced.into(),
         };
         self.recent = self.recent.joined(Recent::kept(monotonic_ms.saturating_sub(self.at_ms)), latest);
         self.at_ms = self.at_ms.max(monotonic_ms);
@@ -218,9 +207,9 @@ impl CostMeter {
             self.log_price += (slate.price_micros.ln() - self.log_price) / self.prices;
         }
         let Some(Steering { limits, load, ceiling, slates, binding_slates, opt_ins }) = &mut self.steering else {
-            return slate.cost;
+            return;
         };
-        let [paid_load, whole_load] = load.observe(*limits, &slate, played_share);
+        let [paid_load, whole_load] = load.observe(*limits, &slate);
         opt_ins.observe(slate.opt_ins, whole_load);
         *binding_slates = if slate.is_lowered { BINDING_SLATES } else { binding_slates.saturating_sub(1) };
         let change = ceiling_change(*slates, paid_load);
@@ -228,7 +217,6 @@ impl CostMeter {
             *ceiling = (*ceiling * change.exp()).max(CEILING_MIN);
         }
         *slates += 1.0;
-        slate.cost
     }
 
     /// The recent slates at this time.
@@ -319,34 +307,6 @@ mod tests {
             let share = f64::from(all.displaced) / f64::from(all.tracks);
             assert!((0.23..0.28).contains(&share), "{share} with one slate in {exposed_every}");
         }
-    }
-
-    #[test]
-    fn offers_count_as_far_as_their_ranker_reports_using_them_and_slots_count_in_full() {
-        let half = Usage { offers: 2.0, offered_cost: 0.02, used: 1.0, used_cost: 0.01 };
-        let cost_after = |usages: &[Option<Usage>]| {
-            let mut meter = CostMeter::default();
-            for (hour, usage) in (0..).zip(usages) {
-                let slate = SlateCost { cost: 0.02, usage: *usage, ..SlateCost::default() };
-                (0..10_000).for_each(|_| _ = meter.observe(slate, hour * 3_600_000));
-            }
-            let recent = meter.recent(0);
-            (recent.mean(recent.cost) * 1_000.0).round()
-        };
-        assert_eq!(cost_after(&[Some(half)]), 10.0);
-        assert_eq!(cost_after(&[Some(half), None]), 20.0);
-        let silent = Some(Usage::default());
-        assert_eq!(cost_after(&[Some(half), silent, silent]), 20.0);
-    }
-
-    #[test]
-    fn one_wrong_report_hardly_changes_the_cost() {
-        let mut meter = CostMeter::default();
-        let displacement = Displacement { tracks: 10, displaced: 1, displaced_by_paid: 1 };
-        let slate = |usage| SlateCost { cost: 0.02, displacement, usage: Some(usage), ..SlateCost::default() };
-        (0..2_000).for_each(|_| _ = meter.observe(slate(Usage::default()), 0));
-        let cost = meter.observe(slate(Usage { offers: 4e9, offered_cost: 1e9, ..Usage::default() }), 0);
-        assert!((0.018..0.02).contains(&cost), "{cost}");
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub struct Weights {
     pub protection_credit: f32,
 }
 
-/// Limits the offers that a cell may win until the pacer publishes new weights.
+/// Limits the bids that a cell may win until the pacer publishes new weights.
 ///
 /// The pacing threshold is learned from past opportunities, so it is too low at the start of a flight and after a surge of
 /// traffic. Without this limit, a budget could be spent before the threshold has risen.

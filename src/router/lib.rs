@@ -1,4 +1,4 @@
-//! Scores, claims and outcomes. Any node answers any client, and calls other nodes only for what it cannot do itself.
+//! Slates, scores and outcomes. Any node answers any client, and calls other nodes only for what it cannot do itself.
 //!
 //! The handlers have validated the requests. Replies name what is missing or unknown. Each module imports only those
 //! above it in this table.
@@ -14,7 +14,7 @@
 //! | `router` | The [`Router`], which holds the state of all these modules. |
 //! | `outcome` | Reports and reversals. |
 //! | `tokens` | Quotes, claims and the minting of tokens. |
-//! | `score` | Slates and offers. |
+//! | `score` | Slates and scores. |
 
 pub mod decision_log;
 pub mod exchange;
@@ -33,5 +33,5 @@ pub mod topology;
 pub use self::{
     learned::listener_cost::ListenerCosts,
     router::Router,
-    score::{ScoreCall, SlateCall},
+    score::{FinishCall, ScoresCall, SlateCall},
 };

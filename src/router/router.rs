@@ -7,8 +7,9 @@ use std::sync::{
 
 use andante_actor::cell::{OptInAccess, ScoreQuery};
 use andante_base::{blocked::Blocked, feature, settings::SettingsInForce, work::Workload};
-use andante_campaign::{merge::chance, token::TokenKeys};
+use andante_campaign::{guardrails::RecentPlacements, merge::chance, token::TokenKeys};
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -23,7 +24,7 @@ use crate::{
     topology::Topology,
 };
 
-/// Answers the score requests, claims and outcome reports of one node.
+/// Answers the requests for slates and scores, and the outcome reports of one node.
 pub struct Router {
     pub(crate) topology: Arc<Topology>,
     /// The tracks and owners that may not be promoted.
@@ -46,6 +47,8 @@ pub struct Router {
     pub(crate) demand: Demand,
     pub(crate) sources: Sources,
     pub(crate) shared_calls: SharedCalls,
+    /// The latest placements for requests with a history.
+    pub(crate) recent_placements: Mutex<RecentPlacements>,
     /// Gives each start of each node its own random choices.
     pub(crate) seed_salt: u64,
     pub(crate) settler: Arc<Settler>,
@@ -85,6 +88,7 @@ impl Router {
             demand: Demand::default(),
             sources: Sources::default(),
             shared_calls: SharedCalls::default(),
+            recent_placements: Mutex::default(),
             settler,
             collector,
             collecting,
@@ -101,7 +105,7 @@ impl Router {
         self.level.load(Ordering::Relaxed)
     }
 
-    /// The requests for slates or offers that clients sent to this node.
+    /// The requests for slates that clients sent to this node.
     pub fn demand(&self) -> &Demand {
         &self.demand
     }

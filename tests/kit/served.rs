@@ -4,8 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use andante_api::v1::{
     self, campaign_service_client::CampaignServiceClient, outcome_service_client::OutcomeServiceClient,
-    score_service_client::ScoreServiceClient, server_service_client::ServerServiceClient,
-    slate_service_client::SlateServiceClient,
+    server_service_client::ServerServiceClient, slate_service_client::SlateServiceClient,
 };
 use andante_base::{access::CertificateSource, settings::Settings};
 use andante_cluster::{
@@ -144,10 +143,6 @@ impl Served {
         self.dir.close().expect("nothing holds the folder");
     }
 
-    pub fn score(&self) -> ScoreServiceClient<Channel> {
-        ScoreServiceClient::new(self.channel.clone())
-    }
-
     pub fn slates(&self) -> SlateServiceClient<Channel> {
         SlateServiceClient::new(self.channel.clone())
     }
@@ -190,14 +185,14 @@ pub fn spec(name: &str) -> v1::CampaignSpec {
     }
 }
 
-/// A returning listener's request for offers, in which this track just misses the slate.
-pub fn score_request(track: &str) -> v1::ScoreRequest {
-    slates::request_of("listener", track).into_score_request()
+/// A returning listener's request, in which this track just misses the slate.
+pub fn score_request(track: &str) -> v1::BuildSlateRequest {
+    slates::request_of("listener", track)
 }
 
-/// The same listener's request for offers, to which a test adds its own candidates and slate length.
-pub fn without_candidates() -> v1::ScoreRequest {
-    v1::BuildSlateRequest { listener_id: "listener".into(), ..slates::request(&[]) }.into_score_request()
+/// The same listener's request, to which a test adds its own candidates and slate length.
+pub fn without_candidates() -> v1::BuildSlateRequest {
+    v1::BuildSlateRequest { listener_id: "listener".into(), ..slates::request(&[]) }
 }
 
 /// The code and the reason of a refusal.

@@ -2,7 +2,9 @@
 
 use std::cell::Cell;
 
-use andante_api::v1::{BuildSlateRequest, BuildSlateResponse, Placement};
+use andante_api::v1::{
+    BuildSlateRequest, BuildSlateResponse, FinishSlateRequest, GetScoresRequest, GetScoresResponse, Placement,
+};
 use andante_server::node::Node;
 use andante_virtual_time::wait_a_moment;
 use tokio::time::{Duration, Instant, timeout};
@@ -47,6 +49,28 @@ pub fn request_of(listener: &str, track: &str) -> BuildSlateRequest {
 /// Builds one slate on a node, without its API.
 pub async fn build(node: &Node, request: &BuildSlateRequest) -> BuildSlateResponse {
     node.router().build_slate(&request.clone().into(), None, Instant::now() + Duration::from_secs(1)).await
+}
+
+/// The scores of a request with their explanation.
+pub async fn scores(node: &Node, request: &BuildSlateRequest) -> GetScoresResponse {
+    let request = GetScoresRequest { slate: Some(request.clone()), explain: true };
+    node.router().get_scores(&request.into(), Instant::now() + Duration::from_secs(1)).await
+}
+
+/// Finishes a slate whose first candidates are the own slate.
+pub async fn finish(node: &Node, request: &BuildSlateRequest, proposal: &[u32]) -> BuildSlateResponse {
+    let slate = Some(BuildSlateRequest { own_slate: true, ..request.clone() });
+    let request = FinishSlateRequest { slate, proposal: proposal.to_vec(), seed: 0 };
+    node.router().finish_slate(&request.into(), None, Instant::now() + Duration::from_secs(1)).await
+}
+
+/// The track ids of a slate in a row, with the promoted ones in capitals.
+pub fn shown(slate: &BuildSlateResponse) -> String {
+    let mut shown = String::new();
+    for track in &slate.tracks {
+        shown += &if track.placement.is_some() { track.track_id.to_uppercase() } else { track.track_id.clone() };
+    }
+    shown
 }
 
 /// The placements of one slate, including those of a listener who is held out.

@@ -288,9 +288,9 @@ pub fn slate_request(campaign: &str) -> v1::BuildSlateRequest {
     v1::BuildSlateRequest { market: "DE".into(), ..slates::request(&[&format!("track-{campaign}")]) }
 }
 
-/// A returning listener's request for offers, in which the track of a campaign just misses the slate.
-pub fn request(campaign: &str) -> v1::ScoreRequest {
-    v1::ScoreRequest { listener_id: "somebody".into(), ..slate_request(campaign).into_score_request() }
+/// A returning listener's request, in which the track of a campaign just misses the slate.
+pub fn request(campaign: &str) -> v1::BuildSlateRequest {
+    v1::BuildSlateRequest { listener_id: "somebody".into(), ..slate_request(campaign) }
 }
 
 /// The report of a stream that counts.

@@ -1,8 +1,6 @@
 //! How opt-ins share the listener cost that paid campaigns leave, and how they explain themselves.
 
-use std::collections::BTreeSet;
-
-use andante_api::v1::{self, ClaimStatus, DecisionReason, DeliveryCondition};
+use andante_api::v1::{self, DecisionReason, DeliveryCondition};
 use andante_base::settings::ClusterSettings;
 use andante_campaign::{
     limits::{MICROS_MAX, TIME_MAX_MS},
@@ -38,7 +36,7 @@ async fn opt_in(node: &Node, tracks: &str) -> String {
 }
 
 fn paid_for(track: &str) -> v1::CampaignSpec {
-    v1::CampaignSpec { track_ids: vec![track.into()], budget_micros: 1 << 50, ..spec("paid") }
+    v1::CampaignSpec { track_ids: vec![track.into()], budget_micros: 1 << 50, frequency_cap: Some(0), ..spec("paid") }
 }
 
 async fn set(node: &Node, change: impl Fn(&mut ClusterSettings) + Send + Sync) {
@@ -46,35 +44,42 @@ async fn set(node: &Node, change: impl Fn(&mut ClusterSettings) + Send + Sync) {
 }
 
 /// A slate of four has the tracks a to d without promotion.
-fn request() -> v1::ScoreRequest {
+fn request() -> v1::BuildSlateRequest {
     let tracks = [("a", 1.0), ("b", 0.9), ("c", 0.8), ("d", 0.7), ("e", 0.69), ("f", 0.6), ("g", 0.1)];
     let candidates = tracks.map(|(track, relevance)| v1::Candidate { track_id: track.into(), relevance }).into();
-    v1::ScoreRequest { explain: true, slate_length: 4, candidates, ..without_candidates() }
+    v1::BuildSlateRequest { slate_length: 4, candidates, ..without_candidates() }
 }
 
-/// The offers, with the protected tracks in capitals and with a tilde before those of opt-ins.
-fn offers(response: &v1::ScoreResponse) -> String {
-    let shown = |offer: &v1::Offer| {
-        let track = if offer.protects { offer.track_id.to_uppercase() } else { offer.track_id.clone() };
-        format!("{}{track}", if offer.opt_in { "~" } else { "" })
-    };
-    response.offers.iter().map(shown).collect::<Vec<_>>().join(" ")
+/// A slate, and the explanation from just before it.
+#[derive(Debug)]
+struct Played {
+    slate: v1::BuildSlateResponse,
+    decisions: Vec<v1::CampaignDecision>,
 }
 
-fn decision<'a>(response: &'a v1::ScoreResponse, campaign: &str, track: &str) -> &'a v1::CampaignDecision {
+async fn play(node: &Node, request: &v1::BuildSlateRequest) -> Played {
+    let decisions = slates::scores(node, request).await.decisions;
+    Played { slate: slates::build(node, request).await, decisions }
+}
+
+/// The promoted tracks in alphabetical order, with a tilde before those of opt-ins.
+fn promoted(played: &Played) -> String {
+    let mut tracks = Vec::from_iter(played.slate.tracks.iter().filter(|track| track.placement.is_some()));
+    tracks.sort_by_key(|track| &track.track_id);
+    let shown = |track: &v1::SlateTrack| format!("{}{}", if track.opt_in { "~" } else { "" }, track.track_id);
+    Vec::from_iter(tracks.into_iter().map(shown)).join(" ")
+}
+
+fn decision<'a>(response: &'a Played, campaign: &str, track: &str) -> &'a v1::CampaignDecision {
     let is_it = |decision: &&v1::CampaignDecision| decision.campaign == campaign && decision.track_id == track;
     response.decisions.iter().find(is_it).expect("the campaign has the track")
 }
 
 /// Repeats a request until its response meets a condition.
-async fn until(
-    node: &Node,
-    request: &v1::ScoreRequest,
-    holds: impl Fn(&v1::ScoreResponse) -> bool,
-) -> v1::ScoreResponse {
+async fn until(node: &Node, request: &v1::BuildSlateRequest, holds: impl Fn(&Played) -> bool) -> Played {
     let until = deadline();
     loop {
-        let response = node.router().score(request, deadline()).await;
+        let response = play(node, request).await;
         if holds(&response) {
             return response;
         }
@@ -86,14 +91,14 @@ async fn until(
 /// Repeats a request until this condition is the first that blocks a campaign.
 async fn until_blocked(
     served: &Served,
-    request: &v1::ScoreRequest,
+    request: &v1::BuildSlateRequest,
     name: &str,
     (condition, finding): (DeliveryCondition, &str),
 ) -> v1::ExplainCampaignResponse {
     let until = deadline();
     loop {
         for _ in 0..20 {
-            served.node.router().score(request, deadline()).await;
+            slates::build(&served.node, request).await;
         }
         let explain = v1::ExplainCampaignRequest { name: name.into() };
         let explained = served.campaign().explain_campaign(explain).await.expect("explains").into_inner();
@@ -111,14 +116,14 @@ async fn a_campaign_does_not_pay_for_a_track_that_the_opt_in_of_its_owner_moves(
     let node = &*served.node;
     set(node, |settings| (settings.listener_cost_limit, settings.displaced_share_limit) = (0.5, 1.0)).await;
     opt_in(node, "e").await;
-    until(node, &request(), |response| offers(response) == "~e").await;
+    until(node, &request(), |response| promoted(response) == "~e").await;
     let mut slates = v1::slate_service_client::SlateServiceClient::new(served.channel.clone());
-    let slate = slates.build_slate(v1::BuildSlateRequest::like(request())).await.expect("builds").into_inner();
+    let slate = slates.build_slate(request()).await.expect("builds").into_inner();
     assert!(slate.tracks[3].track_id == "e" && slate.tracks[3].opt_in, "{slate:?}");
     served.create(v1::CampaignSpec { owner: campaign::spec("e").owner, ..paid_for("e") }).await;
     let response =
         until(node, &request(), |response| decision(response, "paid", "e").reason() == DecisionReason::OwnOptIn).await;
-    assert_eq!(offers(&response), "~e");
+    assert_eq!(promoted(&response), "~e");
     served.stop().await;
 }
 
@@ -137,9 +142,9 @@ async fn the_report_of_an_opt_in_counts_the_tracks_that_paid_campaigns_displace(
         rows
     };
     let until = deadline();
-    let mut offered = 0;
+    let mut placed = 0;
     let displaced = loop {
-        offered += u64::from(offers(&served.node.router().score(&request(), deadline()).await) == "e");
+        placed += u64::from(promoted(&play(&served.node, &request()).await) == "e");
         let rows = rows(v1::ReportDimension::Campaign).await;
         match rows.iter().find(|row| row.opt_in).and_then(|row| row.figures) {
             Some(figures) => break figures.displaced,
@@ -147,7 +152,7 @@ async fn the_report_of_an_opt_in_counts_the_tracks_that_paid_campaigns_displace(
         }
         wait_a_moment().await;
     };
-    assert!((1..=offered).contains(&displaced), "{displaced} of {offered}");
+    assert!((1..=placed).contains(&displaced), "{displaced} of {placed}");
     assert_eq!(rows(v1::ReportDimension::Track).await, []);
     served.stop().await;
 }
@@ -160,32 +165,30 @@ async fn opt_ins_need_a_limit_and_take_only_what_paid_campaigns_leave() {
     let artist = opt_in(node, "defg").await;
 
     // The ceiling rises to the boost cap, because no slate can reach this limit.
-    let response = until(node, &request(), |response| offers(response) == "~D ~e ~f").await;
+    let response = until(node, &request(), |response| promoted(response) == "~e ~f").await;
     let reasons = ["d", "e", "g"].map(|track| decision(&response, &artist, track).reason());
     assert_eq!(reasons, [DecisionReason::Organic, DecisionReason::Promoted, DecisionReason::BoostCap]);
-    let promoted = decision(&response, &artist, "f");
-    assert!(promoted.price_micros == 0 && (0.45..0.64).contains(&promoted.relevance_needed), "{promoted:?}");
-    let finished = slates::build(node, &v1::BuildSlateRequest::like(request())).await;
-    let played = BTreeSet::from_iter(finished.tracks.iter().map(|track| &*track.track_id));
-    assert_eq!((played, finished.placements().count()), (["a", "d", "e", "f"].into(), 2), "{finished:?}");
-    let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::OffersClaimed, "It shares")).await;
+    let far = decision(&response, &artist, "f");
+    assert!(far.price_micros == 0 && (0.45..0.64).contains(&far.relevance_needed), "{far:?}");
+    let kept = String::from_iter(
+        response.slate.tracks.iter().filter(|track| track.placement.is_none()).map(|track| &*track.track_id),
+    );
+    assert_eq!(kept, "ad", "no opt-in displaces an opted-in track");
+    let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::PlacementsBill, "It shares")).await;
     let amounts = [explained.budget_micros, explained.planned_micros, explained.projected_micros];
     assert_eq!((amounts, explained.floor_factor), ([0; 3], Some(1.0)));
     assert!(explained.checks.iter().all(|check| check.condition() != DeliveryCondition::BudgetLeft));
 
     // A paid campaign gets the track that both have, and it displaces an opted-in one.
     served.create(v1::CampaignSpec { owner: "rival".into(), ..paid_for("f") }).await;
-    let both = until(node, &request(), |response| offers(response) == "~e f").await;
+    let both = until(node, &request(), |response| promoted(response) == "~e f").await;
     assert_eq!(decision(&both, &artist, "f").reason(), DecisionReason::Outbid);
     set(node, |settings| settings.listener_cap = 1).await;
-    let quotes = both.offers.into_iter().map(|offer| offer.quote).collect();
-    let results = node.router().claim(&v1::ClaimRequest { quotes, ..Default::default() }, deadline()).await;
-    assert!(results.iter().map(v1::ClaimResult::status).eq([ClaimStatus::ListenerCap, ClaimStatus::Placed]));
-    let capped = until(node, &request(), |response| offers(response) == "f").await;
+    let capped = until(node, &request(), |response| promoted(response) == "f").await;
     assert_eq!(decision(&capped, &artist, "e").reason(), DecisionReason::NoSlot);
 
     set(node, |settings| (settings.listener_cap, settings.listener_cost_limit) = (0, 0.0)).await;
-    let response = node.router().score(&request(), deadline()).await;
+    let response = play(node, &request()).await;
     assert_eq!(decision(&response, &artist, "e").reason(), DecisionReason::NoCostLimit);
     let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::ListenerCost, "None of")).await;
     assert_eq!(explained.explanation, "no limit on listener cost is set, which opt-ins need");
@@ -193,14 +196,14 @@ async fn opt_ins_need_a_limit_and_take_only_what_paid_campaigns_leave() {
     // On this surface, the paid campaign alone would cost more than the limit.
     set(node, |settings| settings.surface_cost_limits = [("mix".into(), 0.002)].into()).await;
     let other = opt_in(node, "h").await;
-    let mut mix = v1::ScoreRequest { surface: "mix".into(), ..request() };
+    let mut mix = v1::BuildSlateRequest { surface: "mix".into(), ..request() };
     mix.candidates.push(v1::Candidate { track_id: "h".into(), relevance: 0.6 });
     until_blocked(&served, &mix, &other, (DeliveryCondition::ListenerCost, "Paid campaigns use")).await;
     served.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_for_every_claim() {
+async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_for_every_winner() {
     // The node stops promoting when its leader is silent for five seconds.
     let mut trio = Trio::start(2).await;
     // The limit allows e in every slate, but both tracks in only an eighth of them. That leaves f below the floor.
@@ -210,26 +213,29 @@ async fn a_node_without_replicas_raises_an_artist_to_the_floor_and_gets_tokens_f
     let position = trio.add_serve_only().await;
     let node = trio.node(position);
     // Only the floor factor can rank f above e.
-    until(node, &request(), |response| offers(response) == "~f").await;
+    until(node, &request(), |response| promoted(response) == "~f").await;
 
     // That is more than the first allowances hold.
     for _ in 0..100 {
-        let response = until(node, &request(), |response| !response.offers.is_empty()).await;
-        let claim = v1::ClaimRequest { quotes: vec![response.offers[0].quote.clone()], ..Default::default() };
-        let result = node.router().claim(&claim, deadline()).await.remove(0);
-        assert_eq!(result.placement.map(|placement| placement.price_micros), Some(0), "{}", result.detail);
+        let slate = until(node, &request(), |response| !promoted(response).is_empty()).await.slate;
+        assert!(
+            slate.refused.is_empty() && slate.placements().all(|placement| placement.price_micros == 0),
+            "{slate:?}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins() {
+async fn the_logged_probabilities_match_the_placements_of_paid_campaigns_and_opt_ins() {
     let served = Served::start().await;
     let node = &*served.node;
     set(node, |settings| (settings.listener_cost_limit, settings.promoted_share) = (0.5, 0.75)).await;
     set(node, |settings| settings.displaced_share_limit = 1.0).await;
     for name in ["ef", "fg"] {
         let track_ids = name.chars().map(String::from).collect();
-        served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, ..spec(name) }).await;
+        served
+            .create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: Some(0), ..spec(name) })
+            .await;
     }
     let opt_ins = [opt_in(node, "hi").await, opt_in(node, "ij").await];
     let mut feed = v1::feed_service_client::FeedServiceClient::new(served.channel.clone());
@@ -242,16 +248,16 @@ async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins
             |at: usize| if at < 4 { 1.0 - 0.01 * at as f64 } else { 0.6 + 0.001 * (number * at % 7) as f64 };
         let candidate = |(at, track): (usize, char)| v1::Candidate { track_id: track.into(), relevance: relevance(at) };
         let candidates = "abcdefghij".chars().enumerate().map(candidate).collect();
-        let mut request = v1::ScoreRequest { candidates, ..request() };
+        let mut request = v1::BuildSlateRequest { candidates, ..request() };
         // In every third request, the paid campaigns leave room for the opt-ins.
         request.candidates.retain(|candidate| number % 3 != 1 || !["e", "f"].contains(&&*candidate.track_id));
-        node.router().score(&request, deadline()).await;
+        slates::build(node, &request).await;
     }
     let mut decisions: Vec<v1::DecisionRecord> = Vec::new();
     while decisions.len() < REQUESTS {
         decisions.extend(log.message().await.expect("no error").expect("a message").decisions);
     }
-    // The offers, their expected number and its variance, for paid bids and for opt-ins.
+    // The placements, their expected number and its variance, for paid bids and for opt-ins.
     let mut sums = [[0.0_f64; 3]; 2];
     for bid in decisions.iter().flat_map(|decision| &decision.bids) {
         let kind = usize::from(opt_ins.contains(&bid.campaign));
@@ -259,8 +265,8 @@ async fn the_logged_probabilities_match_the_offers_of_paid_campaigns_and_opt_ins
         let figures = [f64::from(bid.reason() == DecisionReason::Promoted), p, p * (1.0 - p)];
         sums[kind].iter_mut().zip(figures).for_each(|(sum, figure)| *sum += figure);
     }
-    for [offers, expected, variance] in sums {
-        assert!(variance > 10.0 && (offers - expected).abs() < 6.0 * variance.sqrt(), "{sums:?}");
+    for [placed, expected, variance] in sums {
+        assert!(variance > 10.0 && (placed - expected).abs() < 6.0 * variance.sqrt(), "{sums:?}");
     }
     drop((log, feed));
     served.stop().await;

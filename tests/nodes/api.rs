@@ -66,10 +66,10 @@ async fn a_placement_comes_back_as_an_outcome_and_is_billed_once() {
 #[tokio::test(start_paused = true)]
 async fn bad_input_is_refused_with_every_bad_field_and_changes_nothing() {
     let served = Served::start().await;
-    let mut score = v1::ScoreRequest { slots: 5, ..score_request("t") };
+    let mut score = v1::BuildSlateRequest { slate_length: 0, ..score_request("t") };
     score.listener_id.clear();
     score.track_ids[0].clear();
-    assert_eq!(fields(served.score().score(score).await), ["listener_id", "track_ids[0]", "slots"]);
+    assert_eq!(fields(served.slates().build_slate(score).await), ["listener_id", "track_ids[0]", "slate_length"]);
 
     assert_eq!(
         fields(served.outcome().report(v1::ReportRequest { events: vec![], ..Default::default() }).await),
@@ -307,7 +307,7 @@ async fn what_the_transport_refuses_has_an_error_info_too() {
     let served = Served::start().await;
     let mut large = score_request("t");
     large.listener_id = "x".repeat(2 << 20);
-    let (code, reason) = why(served.score().score(large).await);
+    let (code, reason) = why(served.slates().build_slate(large).await);
     assert_eq!((code, reason.as_str()), (Code::OutOfRange, reason::MESSAGE_TOO_LARGE));
 
     let mut grpc = tonic::client::Grpc::new(served.channel.clone());
@@ -319,7 +319,7 @@ async fn what_the_transport_refuses_has_an_error_info_too() {
 
     let mut request = Request::new(score_request("t"));
     request.metadata_mut().insert("grpc-timeout", "soon".parse().unwrap());
-    assert_eq!(fields(served.score().score(request).await), ["grpc-timeout"]);
+    assert_eq!(fields(served.slates().build_slate(request).await), ["grpc-timeout"]);
     served.stop().await;
 }
 
@@ -415,11 +415,11 @@ async fn get(served: &Served, path: &str) -> String {
 #[tokio::test(start_paused = true)]
 async fn metrics_and_probes_answer_over_http() {
     let served = Served::start().await;
-    let _ = served.score().score(v1::ScoreRequest::default()).await.unwrap_err();
+    let _ = served.slates().build_slate(v1::BuildSlateRequest::default()).await.unwrap_err();
     assert!(get(&served, "/livez").await.starts_with("HTTP/1.1 200"));
     assert!(get(&served, "/readyz").await.starts_with("HTTP/1.1 200"));
     let metrics = get(&served, "/metrics").await;
-    let counted = "andante_rpc_requests_total{method=\"Score\",code=\"INVALID_ARGUMENT\"} 1";
+    let counted = "andante_rpc_requests_total{method=\"BuildSlate\",code=\"INVALID_ARGUMENT\"} 1";
     assert!(metrics.contains(counted) && metrics.contains("openmetrics-text"), "{metrics}");
     served.stop().await;
 }
@@ -432,7 +432,7 @@ async fn health_and_reflection_tell_what_is_served() {
         server_reflection_request::MessageRequest, server_reflection_response::MessageResponse,
     };
     let served = Served::start().await;
-    for service in ["", "andante.v1.ScoreService", "andante.v1.CampaignService"] {
+    for service in ["", "andante.v1.SlateService", "andante.v1.CampaignService"] {
         let request = HealthCheckRequest { service: service.into() };
         let answer = HealthClient::new(served.channel.clone()).check(request).await.unwrap().into_inner();
         assert_eq!(answer.status(), ServingStatus::Serving, "{service}");

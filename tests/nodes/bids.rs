@@ -1,4 +1,4 @@
-//! Properties that bids have in every mode of a request.
+//! Properties that bids have whatever the order of the candidates.
 
 use std::collections::BTreeSet;
 
@@ -17,34 +17,29 @@ use tokio::time::Instant;
 const PROMOTED: [&str; 4] = ["p0", "p1", "p2", "p3"];
 const REQUESTS: usize = 150;
 
-/// Asks for offers, or for a finished slate if `offers` is not set. Returns the promoted tracks with their scores.
-async fn promote(node: &Node, request: &v1::ScoreRequest) -> Vec<(String, f64)> {
-    if request.offers {
-        let response = node.router().score(request, Instant::now() + TIMEOUT).await;
-        return response.offers.into_iter().map(|offer| (offer.track_id, offer.score)).collect();
-    }
-    let placements = slates::placements(node, &v1::BuildSlateRequest::like(request.clone())).await;
+/// The promoted tracks of a slate, with their scores.
+async fn promote(node: &Node, request: &v1::BuildSlateRequest) -> Vec<(String, f64)> {
+    let placements = slates::placements(node, request).await;
     placements.into_iter().map(|placement| (placement.track_id, placement.score)).collect()
 }
 
-/// The requests for offers, for offers with a cutoff, and for a finished slate. Each has room for one winner.
-fn modes() -> [v1::ScoreRequest; 3] {
-    let mode = |arm, offers, cutoff| v1::ScoreRequest { offers, slate_length: 4, cutoff, arm, ..without_candidates() };
-    [mode(1, true, 0.0), mode(2, true, 1.0), mode(3, false, 0.0)]
+/// A request without candidates. Its slate has room for one winner.
+fn of_four() -> v1::BuildSlateRequest {
+    v1::BuildSlateRequest { slate_length: 4, ..without_candidates() }
 }
 
 /// Four tracks without a campaign and the promoted ones, in a random order.
-fn shuffled(mode: &v1::ScoreRequest, relevances: [f64; 4], rng: &mut StdRng) -> v1::ScoreRequest {
+fn shuffled(request: &v1::BuildSlateRequest, relevances: [f64; 4], rng: &mut StdRng) -> v1::BuildSlateRequest {
     let tracks =
         [("a", 1.3), ("b", 1.2), ("c", 1.1), ("d", 1.0)].into_iter().chain(PROMOTED.into_iter().zip(relevances));
     let mut candidates: Vec<_> =
         tracks.map(|(id, relevance)| v1::Candidate { track_id: id.into(), relevance }).collect();
     candidates.shuffle(rng);
-    v1::ScoreRequest { candidates, ..mode.clone() }
+    v1::BuildSlateRequest { candidates, ..request.clone() }
 }
 
-fn drawn(mode: &v1::ScoreRequest, rng: &mut StdRng) -> v1::ScoreRequest {
-    shuffled(mode, [(); 4].map(|()| rng.random_range(0.5..1.0)), rng)
+fn drawn(request: &v1::BuildSlateRequest, rng: &mut StdRng) -> v1::BuildSlateRequest {
+    shuffled(request, [(); 4].map(|()| rng.random_range(0.5..1.0)), rng)
 }
 
 /// A node whose one campaign wants every candidate. A limit above 0 holds its boost far below the cap.
@@ -59,7 +54,7 @@ async fn market(limit: f64, rng: &mut StdRng) -> Served {
     let track_ids = PROMOTED.map(String::from).into();
     served.create(v1::CampaignSpec { track_ids, budget_micros: 1 << 50, frequency_cap: Some(0), ..spec("c") }).await;
     for _ in 0..REQUESTS {
-        promote(&served.node, &drawn(&modes()[2], rng)).await;
+        promote(&served.node, &drawn(&of_four(), rng)).await;
         wait_a_moment().await;
     }
     served
@@ -74,21 +69,19 @@ async fn logged_probabilities_add_up_to_the_promotions() {
         let watch = v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 };
         let mut log = feed.watch_decisions(watch).await.expect("starts").into_inner();
         log.message().await.expect("records");
-        for mode in modes() {
-            for _ in 0..REQUESTS {
-                promote(&served.node, &drawn(&mode, &mut rng)).await;
-            }
-            let mut decisions = Vec::new();
-            while decisions.len() < REQUESTS {
-                decisions.extend(log.message().await.expect("no error").expect("a message").decisions);
-            }
-            let bids = || decisions.iter().flat_map(|decision| &decision.bids);
-            let promoted = bids().filter(|bid| bid.reason() == DecisionReason::Promoted).count() as f64;
-            let expected: f64 = bids().filter_map(|bid| bid.probability).sum();
-            let variance: f64 = bids().filter_map(|bid| bid.probability).map(|p| p * (1.0 - p)).sum();
-            let adds_up = (promoted - expected).abs() <= 2.0 + 6.0 * variance.sqrt();
-            assert!(promoted >= 30.0 && adds_up, "{promoted} against {expected} under {limit}: {mode:?}");
+        for _ in 0..REQUESTS {
+            promote(&served.node, &drawn(&of_four(), &mut rng)).await;
         }
+        let mut decisions = Vec::new();
+        while decisions.len() < REQUESTS {
+            decisions.extend(log.message().await.expect("no error").expect("a message").decisions);
+        }
+        let bids = || decisions.iter().flat_map(|decision| &decision.bids);
+        let promoted = bids().filter(|bid| bid.reason() == DecisionReason::Promoted).count() as f64;
+        let expected: f64 = bids().filter_map(|bid| bid.probability).sum();
+        let variance: f64 = bids().filter_map(|bid| bid.probability).map(|p| p * (1.0 - p)).sum();
+        let adds_up = (promoted - expected).abs() <= 2.0 + 6.0 * variance.sqrt();
+        assert!(promoted >= 30.0 && adds_up, "{promoted} against {expected} under {limit}");
         drop((log, feed));
         served.stop().await;
     }
@@ -107,7 +100,7 @@ async fn the_probabilities_of_an_album_add_up_to_the_room_in_its_cap() {
     let mut rng = StdRng::seed_from_u64(4);
     // The first requests give the campaign its allowance and its throttle.
     for number in 0..2 * REQUESTS {
-        let request = v1::ScoreRequest { listener_id: number.to_string(), ..modes()[0].clone() };
+        let request = v1::BuildSlateRequest { listener_id: number.to_string(), ..of_four() };
         promote(&served.node, &shuffled(&request, [0.9; 4], &mut rng)).await;
         wait_a_moment().await;
     }
@@ -128,18 +121,16 @@ async fn shuffling_the_candidates_changes_no_winner() {
     let mut rng = StdRng::seed_from_u64(2);
     for limit in [0.0, 0.005] {
         let served = market(limit, &mut rng).await;
-        for mode in modes() {
-            let mut winners = BTreeSet::new();
-            for _ in 0..20 {
-                // The relevances differ by more than the random factor.
-                let request = shuffled(&mode, [0.6, 0.98, 0.85, 0.7], &mut rng);
-                for (track_id, score) in promote(&served.node, &request).await {
-                    assert_eq!(score < 0.5, limit > 0.0, "the reply has a score of {score} under {limit}: {mode:?}");
-                    winners.insert(track_id);
-                }
+        let mut winners = BTreeSet::new();
+        for _ in 0..20 {
+            // The relevances differ by more than the random factor.
+            let request = shuffled(&of_four(), [0.6, 0.98, 0.85, 0.7], &mut rng);
+            for (track_id, score) in promote(&served.node, &request).await {
+                assert_eq!(score < 0.5, limit > 0.0, "the reply has a score of {score} under {limit}");
+                winners.insert(track_id);
             }
-            assert_eq!(Vec::from_iter(winners), ["p1"], "under {limit}: {mode:?}");
         }
+        assert_eq!(Vec::from_iter(winners), ["p1"], "under {limit}");
         served.stop().await;
     }
 }

@@ -20,8 +20,9 @@ use tonic::{Code, Status, transport::Channel};
 const CANDIDATES: [(&str, f64); 4] = [("track-c", 0.85), ("a", 1.0), ("b", 0.9), ("z", 0.1)];
 
 fn request(listener: &str) -> BuildSlateRequest {
-    let request = RankRequest::new(listener, "radio", "SE", CANDIDATES);
-    BuildSlateRequest { slate_length: 2, ..BuildSlateRequest::like((&request).into()) }
+    let (track_ids, relevances) =
+        CANDIDATES.map(|(track, relevance)| (track.to_owned(), relevance)).into_iter().unzip();
+    BuildSlateRequest { listener_id: listener.into(), slate_length: 2, track_ids, relevances, ..slates::request(&[]) }
 }
 
 fn sorted(candidates: &[(&str, f64)], slate_length: u32) -> BuildSlateRequest {
@@ -136,15 +137,9 @@ async fn a_huge_relevance_neither_drops_its_track_nor_hides_the_cost_of_the_othe
     let served = with_campaign().await;
     for huge in [100.0, 1e6, 1e9, f64::INFINITY] {
         let request = sorted(&[CANDIDATES[0], CANDIDATES[1], ("seed", huge), CANDIDATES[2]], 3);
-        let for_offers = request.clone().into_score_request();
         let slate = build(&served.channel, request).await.expect("builds");
-        let reply = served.score().score(for_offers).await.expect("scores").into_inner();
         assert_eq!((ids(&slate.tracks), slate.tracks[0].relevance), (vec!["seed", "a", "track-c"], huge));
-        assert!(reply.offers.iter().map(|offer| &offer.track_id).eq(["track-c"]), "{reply:?}");
-        assert!(
-            [slate.listener_cost, reply.listener_cost].iter().all(|cost| (cost - 0.05 / 1.9).abs() < 1e-12),
-            "{huge}"
-        );
+        assert!((slate.listener_cost - 0.05 / 1.9).abs() < 1e-12, "{huge}");
     }
     let play_counts = sorted(&[("a", 2e6), ("b", 4e6), ("track-c", 3e6)], 2);
     assert_eq!(ids(&build(&served.channel, play_counts).await.expect("builds").tracks), ["b", "track-c"]);
@@ -194,7 +189,7 @@ async fn the_client_builds_a_slate_from_unusual_candidates() {
         assert!(slate.error.is_none(), "{slate:?}");
         let mut shown = Vec::new();
         for track in &slate.tracks {
-            let mark = if track.offer.as_ref().is_some_and(|offer| offer.owner == "label") { " promoted" } else { "" };
+            let mark = if track.owner == "label" { " promoted" } else { "" };
             shown.push(format!("{} {}{mark}", track.candidate, track.track_id));
         }
         assert_eq!(shown, expected);

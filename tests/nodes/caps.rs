@@ -15,7 +15,7 @@ use andante_api::v1::{
 };
 use andante_base::settings::Settings;
 use andante_campaign::{proto::Spec, token::campaign_key};
-use andante_client::RankRequest;
+
 use andante_cluster::env::Clock;
 use andante_testkit::{
     campaign, slates,
@@ -94,8 +94,15 @@ fn request(
     length: u32,
     history: Option<PromotionHistory>,
 ) -> BuildSlateRequest {
-    let request = RankRequest::new(listener, "radio", "SE", tracks.iter().copied());
-    BuildSlateRequest { slate_length: length, history, ..BuildSlateRequest::like((&request).into()) }
+    let (track_ids, relevances) = tracks.iter().map(|(track, relevance)| (String::from(*track), *relevance)).unzip();
+    BuildSlateRequest {
+        listener_id: listener.into(),
+        slate_length: length,
+        track_ids,
+        relevances,
+        history,
+        ..slates::request(&[])
+    }
 }
 
 /// A history with promotions of the campaign `a` that are this old.
@@ -127,7 +134,7 @@ async fn the_next_best_campaign_gets_its_turn_and_each_node_measures_the_slates_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for_in_slates_and_offers() {
+async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for() {
     let four = Four::start(Trio::start(1).await, [capped("a", 2), capped("b", 0)]).await;
     let tracks = [("x", 1.0), ("y", 0.99), ("z", 0.98), ("a-1", 0.9), ("a-2", 0.9), ("a-3", 0.9), ("b-1", 0.7)];
     for node in [0, BLIND] {
@@ -135,9 +142,6 @@ async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for_in_slates_an
             let asked = |kind: &str| request(&format!("{kind}-{node}"), &tracks, 3, history.clone());
             let slate = four.build(node, asked("slate")).await;
             assert_eq!((&*campaigns(&slate), &slate.refused[..]), (expected, &[][..]), "node {node}");
-            let router = four.trio.node(node).router();
-            let reply = router.score(&asked("offers").into_score_request(), four.trio.deadline()).await;
-            assert_eq!(String::from_iter(reply.offers.into_iter().map(|offer| offer.campaign)), expected);
         }
     }
 }
@@ -145,9 +149,9 @@ async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for_in_slates_an
 #[tokio::test(start_paused = true)]
 async fn with_a_history_any_node_applies_the_cap_takes_its_own_tokens_and_stores_nothing() {
     let four = Four::start(Trio::start(1).await, [capped("a", 2)]).await;
-    for _ in 0..20 {
+    for round in 0..20 {
         for (ages_ms, expected) in [(&[][..], "a"), (&[0, WINDOW_MS + 1_000], "a"), (&[0, WINDOW_MS - 5_000], "")] {
-            let slate = four.build(BLIND, request("anna", &ONE_TRACK, 1, heard(ages_ms))).await;
+            let slate = four.build(BLIND, request(&format!("anna-{round}"), &ONE_TRACK, 1, heard(ages_ms))).await;
             assert_eq!((&*campaigns(&slate), slate.used_history, slate.refused.len()), (expected, true, 0));
             for placement in slate.placements() {
                 assert_eq!(four.report(streamed(&placement.token)).await, OutcomeStatus::Billed);
@@ -171,7 +175,7 @@ async fn slates_without_a_history_still_get_tokens_on_a_node_that_holds_an_allow
     let mut placed = 0;
     // The leader's first allowance has long expired when the slates without a history begin.
     for second in 0..120 {
-        four.build(BLIND, request("anna", &ONE_TRACK, 1, heard(&[]))).await;
+        four.build(BLIND, request(&format!("anna-{second}"), &ONE_TRACK, 1, heard(&[]))).await;
         if second >= 100 {
             placed += usize::from(four.token(BLIND, &format!("listener-{second}")).await.is_some());
         }
@@ -181,21 +185,22 @@ async fn slates_without_a_history_still_get_tokens_on_a_node_that_holds_an_allow
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_counts_its_own_tokens_in_the_history_also_at_the_leader() {
-    let four = Four::start(Trio::start(1).await, [capped("a", 2)]).await;
-    for node in [BLIND, four.trio.leader("a").expect("a leader")] {
-        let router = four.trio.node(node).router();
-        // One response has no more offers than the cap has room for.
-        let mut quotes = Vec::new();
-        for track in ["a-1", "a-2", "a-3"] {
-            let asked = request("anna", &[("x", 1.0), (track, 0.9)], 1, heard(&[1_000]));
-            let offers = router.score(&asked.into_score_request(), four.trio.deadline()).await.offers;
-            quotes.extend(offers.into_iter().map(|offer| offer.quote));
-        }
-        let claim = v1::ClaimRequest { quotes, history: heard(&[1_000]), ..Default::default() };
-        let results = router.claim(&claim, four.trio.deadline()).await;
-        let count = |status| results.iter().filter(|result| result.status() == status).count();
-        assert_eq!((count(ClaimStatus::Placed), count(ClaimStatus::FrequencyCap)), (1, 2), "node {node}");
+async fn the_parallel_requests_of_a_page_keep_the_cap_on_any_node_and_later_ones_reach_it() {
+    let four = Four::start(Trio::start(1).await, [capped("a", 3)]).await;
+    for node in 0..=BLIND {
+        let listener = format!("anna-{node}");
+        let page = async |shelves: usize, ages_ms: &[u64]| {
+            let asked = (0..shelves).map(|_| four.build(node, request(&listener, &ONE_TRACK, 1, heard(ages_ms))));
+            let slates = futures::future::join_all(asked).await;
+            slates.iter().flat_map(BuildSlateResponse::placements).count()
+        };
+        assert_eq!(page(1, &[]).await, 1, "node {node}");
+        // Both the node and the history know of the first placement.
+        assert_eq!(page(6, &[0]).await, 2, "node {node}");
+        assert_eq!(page(6, &[0]).await, 0, "node {node}");
+        // By now only the history counts, and the ranker has removed an unused placement from it.
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(page(6, &[5_000, 5_000]).await, 1, "node {node}");
     }
 }
 

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, task::Poll, time::Duration};
 
 use andante_actor::{cell::LEADER_SILENCE_MS, shard::Role};
 use andante_api::v1::{
-    BuildSlateRequest, ClusterHealth, Coverage, GetClusterStatusResponse, MissingReason, OutcomeStatus,
-    score_service_client::ScoreServiceClient,
+    BuildSlateRequest, ClusterHealth, Coverage, GetClusterStatusResponse, GetScoresRequest, MissingReason,
+    OutcomeStatus, slate_service_client::SlateServiceClient,
 };
 use andante_base::settings::Settings;
 use andante_campaign::{
@@ -128,7 +128,7 @@ async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
     let victim = trio.leader(&names[0]).expect("it has a leader");
     let asked = (victim + 1) % NODES;
     trio.place(asked, &names[0]).await;
-    let all = request_for_all(&names).into_score_request();
+    let all = request_for_all(&names).into();
     let led: BTreeSet<u32> = names
         .iter()
         .filter(|name| trio.leader(name) == Some(victim))
@@ -137,7 +137,7 @@ async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
     trio.wires.isolate(victim, (0..NODES).filter(|i| *i != victim));
     forget_leaders(trio.node(asked));
     let deadline = Instant::now() + Duration::from_millis(100);
-    let reply = trio.node(asked).router().score(&all, deadline).await;
+    let reply = trio.node(asked).router().build_slate(&all, None, deadline).await;
     assert!(Instant::now() < deadline + Duration::from_secs(1), "it does not wait for the silent one");
     let coverage = reply.coverage.expect("coverage");
     assert_eq!(coverage.shards_asked, SHARDS);
@@ -148,7 +148,7 @@ async fn a_leader_that_is_silent_costs_its_own_shards_only_and_is_named() {
     // The others elect a leader, and are complete again without the silent one.
     loop {
         forget_leaders(trio.node(asked));
-        let reply = trio.node(asked).router().score(&all, Instant::now() + Duration::from_secs(1)).await;
+        let reply = trio.node(asked).router().build_slate(&all, None, Instant::now() + Duration::from_secs(1)).await;
         if reply.coverage.expect("coverage").missing.is_empty() {
             break;
         }
@@ -242,14 +242,14 @@ async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named()
         trio.place(asked, name).await;
     }
     let router = trio.node(asked).router();
-    let one = request(&names[0]);
+    let one = GetScoresRequest { slate: Some(request(&names[0])), explain: false }.into();
     // A request that is no longer polled keeps its permit among the concurrent requests to the other node.
     let mut waiting = Vec::new();
     let mut asks = 0..10_000;
     let refused = loop {
         asks.next().expect("what is asked at once is bounded");
         forget_leaders(trio.node(asked));
-        let mut score = Box::pin(router.score(&one, trio.deadline()));
+        let mut score = Box::pin(router.get_scores(&one, trio.deadline()));
         match futures::poll!(&mut score) {
             // If this thread pauses within the poll, the other node has time to answer.
             Poll::Ready(reply) if missing(reply.coverage.as_ref(), MissingReason::Overloaded).is_empty() => {}
@@ -293,7 +293,7 @@ async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_cou
     let score = async || {
         let mut request = Request::new(request(&name));
         request.set_timeout(Duration::from_secs(20));
-        ScoreServiceClient::new(api.channel.clone()).score(request).await
+        SlateServiceClient::new(api.channel.clone()).build_slate(request).await
     };
     score().await.expect("there is room for one");
     // The admitted request waits for a node that does not answer.
@@ -370,7 +370,7 @@ async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
     let asks = request(&name);
     let scoring = tokio::spawn(async move {
         forget_leaders(&node);
-        node.router().score(&asks, deadline).await
+        node.router().build_slate(&asks.into(), None, deadline).await
     });
     trio.until("it was told that its route is stale", |trio| stale_routes(trio) != Some(before.clone())).await;
     trio.wires.heal();

@@ -172,7 +172,7 @@ async fn calls_that_were_given_up_while_the_node_stood_still_break_no_connection
     const CANCEL: [u8; 4] = [0, 0, 0, 8];
     let served = Served::start().await;
     // POST, http, and a path (RFC 7541, appendix A).
-    let path = b"/andante.v1.ScoreService/Score";
+    let path = b"/andante.v1.SlateService/BuildSlate";
     let head = [&[0x83, 0x86, 0x04, path.len() as u8][..], path].concat();
     // What waits in the socket of a node that goes on: calls with their ends, and a question.
     let mut waiting = [HTTP2_PREFACE, &frame(SETTINGS, 0, 0, &[])].concat();
@@ -240,24 +240,24 @@ async fn when_only_one_side_uses_tls_the_client_learns_it_at_once() {
 async fn requests_may_be_compressed_and_are_answered_alike() {
     let served = Served::start().await;
     let request = || score_request("t");
-    let mut accepting = served.score().accept_compressed(Gzip);
-    let plain = accepting.score(request()).await.expect("is answered");
+    let mut accepting = served.slates().accept_compressed(Gzip);
+    let plain = accepting.build_slate(request()).await.expect("is answered");
     assert_eq!(plain.metadata().get("grpc-encoding"), None, "only who compresses pays for it");
     let mut gzip = accepting.send_compressed(Gzip);
-    let answer = gzip.score(request()).await.expect("is understood");
+    let answer = gzip.build_slate(request()).await.expect("is understood");
     assert_eq!(answer.metadata().get("grpc-encoding").expect("is compressed"), "gzip");
     let mut health = HealthClient::new(served.channel.clone()).accept_compressed(Gzip).send_compressed(Gzip);
     let checked = health.check(HealthCheckRequest::default()).await.expect("all services understand it");
     assert_eq!(checked.metadata().get("grpc-encoding"), None, "clients that check by themselves can't read it");
 
     // A few KB on the wire.
-    let bomb = v1::ScoreRequest { listener_id: "x".repeat(2 << 20), ..request() };
-    let (code, reason) = why(gzip.score(bomb).await);
+    let bomb = v1::BuildSlateRequest { listener_id: "x".repeat(2 << 20), ..request() };
+    let (code, reason) = why(gzip.build_slate(bomb).await);
     assert_eq!((code, reason.as_str()), (Code::ResourceExhausted, reason::MESSAGE_TOO_LARGE));
 
     let mut deflated = Request::new(request());
     deflated.metadata_mut().insert("grpc-encoding", "deflate".parse().expect("is ASCII"));
-    let refused = served.score().score(deflated).await.expect_err("is refused");
+    let refused = served.slates().build_slate(deflated).await.expect_err("is refused");
     assert!(refused.code() == Code::Unimplemented && refused.message().contains("Use gzip"), "{refused}");
     assert_eq!(why::<()>(Err(refused)).1, reason::UNSUPPORTED);
     served.stop().await;
@@ -276,7 +276,7 @@ async fn tools_that_know_only_the_first_version_of_reflection_get_the_services()
     let mut answers = client.server_reflection_info(tokio_stream::once(request)).await.expect("answers").into_inner();
     let answer = answers.message().await.expect("answers").expect("an answer").message_response;
     let Some(MessageResponse::ListServicesResponse(list)) = answer else { panic!("{answer:?}") };
-    assert!(list.service.iter().any(|service| service.name == "andante.v1.ScoreService"), "{list:?}");
+    assert!(list.service.iter().any(|service| service.name == "andante.v1.SlateService"), "{list:?}");
     let message_request = Some(MessageRequest::FileContainingSymbol("google.rpc.ErrorInfo".into()));
     let request = ServerReflectionRequest { message_request, ..Default::default() };
     answers = client.server_reflection_info(tokio_stream::once(request)).await.expect("answers").into_inner();

@@ -18,40 +18,38 @@ use tonic::Code;
 struct Case {
     spec: v1::CampaignSpec,
     /// It is `None` if the ranker sends nothing.
-    request: Option<v1::ScoreRequest>,
-    /// The slate's size in the claim. It is `None` if the ranker does not claim.
-    claim: Option<u32>,
+    request: Option<v1::BuildSlateRequest>,
+    /// Whether the ranker has a model of its own, which never follows a score.
+    ignores_scores: bool,
     /// The ranker's report for each placement, and whether it is the last one.
     report: (OutcomeKind, bool),
 }
 
 impl Case {
-    /// A budget that no test can deliver, and a ranker whose one listener streams every offer.
+    /// A budget that no test can deliver, and a ranker whose one listener streams every placement.
     fn new(name: &str) -> Self {
         Self {
             spec: v1::CampaignSpec { budget_micros: 1_000_000_000_000, frequency_cap: Some(0), ..spec(name) },
             request: Some(request(name)),
-            claim: Some(0),
+            ignores_scores: false,
             report: (OutcomeKind::Stream, true),
         }
     }
 
-    fn request(&mut self) -> &mut v1::ScoreRequest {
+    fn request(&mut self) -> &mut v1::BuildSlateRequest {
         self.request.as_mut().expect("the ranker sends requests")
     }
 
     async fn play(&self, trio: &Trio, node: usize) {
         let (router, Some(request)) = (trio.node(node).router(), &self.request) else { return };
-        let reply = router.score(request, trio.deadline()).await;
-        let mut placements = Vec::new();
-        if let Some(slate_size) = self.claim.filter(|_| !reply.offers.is_empty()) {
-            let quotes = reply.offers.into_iter().map(|offer| offer.quote).collect();
-            let claim = v1::ClaimRequest { quotes, slate_size, ..Default::default() };
-            placements.extend(router.claim(&claim, trio.deadline()).await.into_iter().filter_map(|r| r.placement));
-        }
+        let slate = if self.ignores_scores {
+            slates::finish(trio.node(node), request, &Vec::from_iter(0..request.slate_length)).await
+        } else {
+            slates::build(trio.node(node), request).await
+        };
         let (kind, last) = self.report;
         let stream_ms = if kind == OutcomeKind::Stream { 60_000 } else { 1_000 };
-        for v1::Placement { token, .. } in placements {
+        for v1::Placement { token, .. } in slate.placements().cloned() {
             let events = vec![v1::OutcomeEvent { token, kind: kind.into(), stream_ms, last, new_listener: false }];
             router.report(&v1::ReportRequest { events, ..Default::default() }, trio.deadline()).await;
         }
@@ -60,7 +58,7 @@ impl Case {
 
 type Change = fn(&mut Case);
 
-const CASES: [(&str, Condition, Change); 17] = [
+const CASES: [(&str, Condition, Change); 16] = [
     ("little-traffic", Condition::EnoughTraffic, |_| {}),
     ("paused", Condition::Active, |_| {}),
     ("scheduled", Condition::InFlight, |case| case.spec.start_ms = case.spec.end_ms - 60_000),
@@ -84,8 +82,7 @@ const CASES: [(&str, Condition, Change); 17] = [
         request.track_ids.push("track-little-traffic".into());
         request.relevances.push(0.999);
     }),
-    ("full-slates", Condition::PromotedShare, |case| case.claim = Some(1)),
-    ("unclaimed", Condition::OffersClaimed, |case| case.claim = None),
+    ("ignored", Condition::OffersClaimed, |case| case.ignores_scores = true),
     ("unused", Condition::PlacementsBill, |case| case.report = (OutcomeKind::NotUsed, false)),
     ("stranded", Condition::MoneyFree, |case| {
         (case.spec.budget_micros, case.report) = (case.spec.price_micros, (OutcomeKind::Skip, false));

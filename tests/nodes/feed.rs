@@ -18,7 +18,7 @@ use andante_base::settings::Settings;
 use andante_client::{Client, ClientConfig};
 use andante_cluster::env::Clock;
 use andante_testkit::{
-    served::{Served, Setup, TIMEOUT, channel_to, endpoint, fields, score_request, spec, why},
+    served::{Served, Setup, TIMEOUT, channel_to, endpoint, fields, spec, why},
     slates,
     trio::{NODES, Trio, request, slate_request, streamed},
 };
@@ -99,17 +99,7 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
     let early = slates::place(&served.node, &slates::request_of("listener", "track-a")).await;
     let late = slates::place(&served.node, &slates::request_of("listener", "track-a")).await;
     let lost = served.place("track-b").await;
-    let own_hold = loop {
-        let offers = served.score().score(score_request("track-a")).await.expect("scores").into_inner().offers;
-        if let Some(offer) = offers.into_iter().next() {
-            let claim = v1::ClaimRequest { quotes: vec![offer.quote], hold_ms: 60_000, ..Default::default() };
-            if let Some(placement) = served.node.router().claim(&claim, deadline).await.remove(0).placement {
-                break placement;
-            }
-        }
-        assert!(Instant::now() < deadline, "there was no placement");
-        wait_a_moment().await;
-    };
+    let unplayed = served.place("track-a").await;
     assert_eq!(report(&served, &early.token).await, (OutcomeStatus::Billed, false, 1_000));
     assert!(create_reader(&client, "r").await.created && !create_reader(&client, "r").await.created);
 
@@ -126,12 +116,12 @@ async fn a_play_that_comes_days_late_bills_and_its_reversal_reaches_ledger_state
     }
     assert_eq!(report(&served, &late.token).await, (OutcomeStatus::Billed, true, 1_000));
     assert_eq!(report(&served, &late.token).await, (OutcomeStatus::Duplicate, false, 0));
-    assert_eq!(report(&served, &own_hold.token).await, (OutcomeStatus::RefusedClosed, false, 0));
+
     assert_eq!(report(&served, &lost.token).await, (OutcomeStatus::ClosedUnknown, false, 0));
     for (token, expected) in [
         (&early.token, (ReversalStatus::Reversed, 1_000)),
         (&early.token, (ReversalStatus::Duplicate, 0)),
-        (&own_hold.token, (ReversalStatus::NotBilled, 0)),
+        (&unplayed.token, (ReversalStatus::NotBilled, 0)),
         (&lost.token, (ReversalStatus::Forgotten, 0)),
         (&vec![1; 58], (ReversalStatus::InvalidToken, 0)),
     ] {
@@ -316,19 +306,9 @@ async fn decisions_of_another_node_join_with_claims_and_the_feed_and_claims_coun
     let deadline = Instant::now() + TIMEOUT;
     let mut tokens = Vec::new();
     for hold_out in [false, true] {
-        let request = v1::ScoreRequest { arm: 7, model: "m".into(), ..request("a") };
-        tokens.push(loop {
-            assert!(Instant::now() < deadline, "there was no placement");
-            let Some(offer) = router.score(&request, deadline).await.offers.pop() else {
-                wait_a_moment().await;
-                continue;
-            };
-            let claim =
-                v1::ClaimRequest { quotes: vec![offer.quote], hold_out, measures_lift: true, ..Default::default() };
-            if let Some(placement) = router.claim(&claim, deadline).await.remove(0).placement {
-                break placement.token;
-            }
-        });
+        let named = v1::BuildSlateRequest { arm: 7, model: "m".into(), ..request("a") };
+        let request = v1::BuildSlateRequest { hold_out: Some(hold_out), hold_out_share: 0.5, ..named };
+        tokens.push(slates::place(trio.node(1), &request).await.token);
     }
     for token in &tokens {
         router.report(&streamed(token), deadline).await;

@@ -17,26 +17,25 @@ use tokio::time::{Duration, Instant, sleep};
 const REQUESTS: u64 = 30;
 
 /// A request for a slate of one track. The track `near` needs a boost of 0.11, and `far` needs 4.
-fn request() -> v1::ScoreRequest {
-    v1::ScoreRequest {
+fn request() -> v1::BuildSlateRequest {
+    v1::BuildSlateRequest {
         listener_id: "anna".into(),
         surface: "radio".into(),
         market: "SE".into(),
         track_ids: ["first", "near", "far"].map(String::from).into(),
         relevances: vec![1.0, 0.9, 0.2],
-        offers: true,
+
         slate_length: 1,
         ..Default::default()
     }
 }
 
-/// Sends requests that count, and as many dry runs. The pauses give them a rate.
+/// Sends requests that count, and as many requests for scores. The pauses give them a rate.
 async fn send_traffic(node: &Node) {
     slates::remove_cost_limit(node).await;
     for _ in 0..REQUESTS {
-        let dry_run = v1::ScoreRequest { dry_run: true, ..request() };
-        slates::build(node, &v1::BuildSlateRequest::like(request())).await;
-        node.router().score(&dry_run, Instant::now() + TIMEOUT).await;
+        slates::build(node, &request()).await;
+        slates::scores(node, &request()).await;
         sleep(Duration::from_millis(1)).await;
     }
 }

@@ -1,6 +1,6 @@
 //! What protects listeners: the quality of tracks, and the promoted share of a slate.
 
-use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeKind};
+use andante_api::v1::{self, DecisionReason, OutcomeKind};
 use andante_base::settings::Settings;
 use andante_testkit::{
     served::{Served, TIMEOUT, spec, without_candidates},
@@ -20,8 +20,8 @@ fn eager(name: &str, tracks: &[&str]) -> v1::CampaignSpec {
 }
 
 /// A returning listener's request, in which these tracks just miss a slate of this length.
-fn for_offers(tracks: &[&str], slate_length: u32) -> v1::ScoreRequest {
-    let mut request = v1::ScoreRequest { explain: true, slate_length, ..without_candidates() };
+fn just_missing(tracks: &[&str], slate_length: u32) -> v1::BuildSlateRequest {
+    let mut request = v1::BuildSlateRequest { slate_length, ..without_candidates() };
     request.track_ids = (0..slate_length).map(|rank| format!("unpromoted-{rank}")).collect();
     request.relevances = vec![1.0; slate_length as usize];
     for track in tracks {
@@ -31,22 +31,17 @@ fn for_offers(tracks: &[&str], slate_length: u32) -> v1::ScoreRequest {
     request
 }
 
-async fn claim(served: &Served, quotes: Vec<Vec<u8>>, slate_size: u32) -> Vec<v1::ClaimResult> {
-    served.node.router().claim(&v1::ClaimRequest { quotes, slate_size, ..Default::default() }, deadline()).await
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
     let served = Served::start().await;
     served.create(eager("a", &["loved", "disliked"])).await;
     let router = served.node.router();
-    let request = for_offers(&["loved", "disliked"], 10);
+    let request = just_missing(&["loved", "disliked"], 10);
     // Plays one request, and returns whether the disliked track was held back, and whether it was placed.
     let play = async || {
-        let reply = router.score(&request, deadline()).await;
-        let results = claim(&served, reply.offers.into_iter().map(|offer| offer.quote).collect(), 0).await;
+        let reply = slates::scores(&served.node, &request).await;
         let mut is_placed = false;
-        for v1::Placement { track_id, token, .. } in results.into_iter().filter_map(|result| result.placement) {
+        for v1::Placement { track_id, token, .. } in slates::placements(&served.node, &request).await {
             is_placed |= track_id == "disliked";
             let stream_ms = if track_id == "loved" { 60_000 } else { 5_000 };
             let events = vec![v1::OutcomeEvent {
@@ -85,29 +80,19 @@ async fn a_disliked_track_is_held_back_until_the_operator_lifts_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slate_gets_at_most_its_promoted_share() {
-    use ClaimStatus::{InvalidQuote, NotRunning, Placed, PromotedShare};
     let served = Served::start_with(Settings { promoted_share: 0.25, ..Settings::default() }).await;
     slates::remove_cost_limit(&served.node).await;
     let tracks = ["a", "b", "c", "d"];
     for track in tracks {
         served.create(eager(track, &[track])).await;
     }
-    let mut offers = Vec::new();
     for (slate_length, expected) in [(3, 0), (4, 1), (11, 2), (100, 4)] {
-        offers = served.node.router().score(&for_offers(&tracks, slate_length), deadline()).await.offers;
-        assert_eq!(offers.len(), expected, "a slate of {slate_length}");
-    }
-    let pause = v1::PauseCampaignRequest { name: "a".into(), ..Default::default() };
-    served.campaign().pause_campaign(pause).await.expect("pauses");
-    let quotes: Vec<_> = [vec![0]].into_iter().chain(offers.into_iter().map(|offer| offer.quote)).collect();
-    for (slate_size, expected) in [
-        (11, [InvalidQuote, NotRunning, Placed, Placed, PromotedShare]),
-        (3, [InvalidQuote, PromotedShare, PromotedShare, PromotedShare, PromotedShare]),
-        (0, [InvalidQuote, NotRunning, Placed, Placed, Placed]),
-    ] {
-        let statuses: Vec<_> =
-            claim(&served, quotes.clone(), slate_size).await.iter().map(v1::ClaimResult::status).collect();
-        assert_eq!(statuses, expected, "a slate of {slate_size}");
+        let request = just_missing(&tracks, slate_length);
+        assert_eq!(slates::placements(&served.node, &request).await.len(), expected, "a slate of {slate_length}");
+        // The proposal has as many of the four tracks as fit.
+        let proposal = Vec::from_iter(4..slate_length + 4);
+        let finished = slates::finish(&served.node, &request, &proposal).await;
+        assert_eq!(finished.placements().count(), expected, "a proposal of {slate_length}");
     }
     served.stop().await;
 }

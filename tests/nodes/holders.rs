@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use andante_actor::cell::LEADER_SILENCE_MS;
-use andante_api::v1::{
-    BuildSlateRequest, ClaimRequest, ClaimStatus, DecisionReason, OutcomeStatus, Placement, ScoreRequest, ScoreResponse,
-};
+use andante_api::v1::{BuildSlateRequest, ClaimStatus, DecisionReason, OutcomeStatus, Placement};
 use andante_base::{metrics::PeerCall, settings::Settings};
 use andante_campaign::{
     proto::{Spec, State},
@@ -68,14 +66,6 @@ async fn place(trio: &Trio, node: Position) -> Option<Placement> {
     place_for(trio, node, "somebody").await
 }
 
-async fn score(trio: &Trio, node: Position, request: &ScoreRequest) -> ScoreResponse {
-    let deadline = Instant::now() + Duration::from_secs(1);
-    let reply = trio.node(node).router().score(request, deadline).await;
-    let coverage = reply.coverage.as_ref().expect("coverage");
-    assert!(coverage.missing.is_empty() && coverage.shards_asked == 1, "{coverage:?}");
-    reply
-}
-
 /// Sends requests to a node until it issues tokens without calling another node. Each request uses a new listener, so
 /// that no frequency cap is reached.
 async fn until_it_holds_some(trio: &Trio, node: Position) {
@@ -122,22 +112,16 @@ async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_report
     })
     .await;
     let follower = trio.node((leader + 1) % NODES);
-    let for_offers = request(CAMPAIGN);
-    let mut quotes = Vec::new();
     let mut placed = 0;
     let mut round = async || {
-        // One request causes at most three reports by itself. The follower's further ones have come with the claims.
         let reports = follower.metrics().reports_sent.get();
-        let offers = follower.router().score(&for_offers, trio.deadline()).await.offers;
-        quotes.extend(offers.into_iter().map(|offer| offer.quote));
-        let mut status = ClaimStatus::Unspecified;
-        for quote in std::iter::repeat_n(quotes.last(), 8).flatten() {
-            let claim = ClaimRequest { quotes: vec![quote.clone()], ..ClaimRequest::default() };
-            status = follower.router().claim(&claim, trio.deadline()).await[0].status();
-            placed += u64::from(status == ClaimStatus::Placed);
-            sleep(Duration::from_millis(Settings::default().tick_ms)).await;
-        }
-        status == ClaimStatus::NoBudget && follower.metrics().reports_sent.get() >= reports + 6
+        let slate = slates::build(follower, &slate_request(CAMPAIGN)).await;
+        placed += slate.placements().count() as u64;
+        sleep(Duration::from_millis(Settings::default().tick_ms)).await;
+        let is_refused = slate.refused.iter().any(|refused| refused.status() == ClaimStatus::NoBudget);
+        let is_paced =
+            slates::scores(follower, &slate_request(CAMPAIGN)).await.scores.iter().all(|score| *score == 0.0);
+        (is_refused || is_paced) && follower.metrics().reports_sent.get() > reports
     };
     timeout(PATIENCE, async {
         while !round().await {
@@ -145,7 +129,7 @@ async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_report
         }
     })
     .await
-    .expect("the leader refuses claims that carry reports");
+    .expect("the campaign stops");
     // The plan allows a lead of four plays, and expects half of the tokens to bill.
     assert!((8..PLAYS / 4).contains(&placed), "{placed}");
 }
@@ -247,11 +231,10 @@ async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
         tokens.push(placement.token);
     }
     assert_eq!(tokens.len(), CAP);
-    // Offers alone hand out nothing.
+    // Scores alone hand out nothing.
     let is_capped = async |node: Position| {
-        let request = ScoreRequest { explain: true, ..request(CAMPAIGN) };
-        let reply = trio.node(node).router().score(&request, trio.deadline()).await;
-        reply.offers.is_empty() && reply.decisions[0].reason() == DecisionReason::FrequencyCap
+        let reply = slates::scores(trio.node(node), &request(CAMPAIGN)).await;
+        reply.scores.iter().all(|score| *score == 0.0) && reply.decisions[0].reason() == DecisionReason::FrequencyCap
     };
     let hear_of_it = async {
         while !(is_capped(leader).await && is_capped(other).await) {
@@ -428,24 +411,18 @@ async fn requests_share_their_calls_to_the_leader_and_each_gets_its_own_token() 
     .await;
     let node = trio.add_serve_only().await;
     sleep(Duration::from_secs(5)).await;
-    let mut quotes = Vec::new();
     for number in 0..2_000 {
-        let request = ScoreRequest { listener_id: number.to_string(), ..request(CAMPAIGN) };
-        quotes.extend(score(&trio, node, &request).await.offers.pop().map(|offer| offer.quote));
+        place_for(&trio, node, &number.to_string()).await;
         sleep(Duration::from_millis(1)).await;
     }
-    // The hold time tells the answers apart.
-    let mut claim = |number: u64| {
-        let quotes = vec![quotes.pop().expect("enough offers")];
-        let request = ClaimRequest { quotes, hold_ms: (100 + 10 * number) * 1_000, ..Default::default() };
+    let claim = |number: u64| {
         let trio = &trio;
-        Box::pin(async move { trio.node(node).router().claim(&request, trio.deadline()).await.remove(0) })
+        Box::pin(async move { place_for(trio, node, &format!("together-{number}")).await })
     };
-    let first_ms = claim(0).await.placement.expect("the leader has an allowance").expires_ms;
     let before = asked(&trio, node);
 
     // The request that opens the call is cancelled after the others have joined it.
-    let mut cancelled = claim(0);
+    let mut cancelled = claim(REQUESTS);
     assert!((&mut cancelled).now_or_never().is_none());
     let mut claims = Vec::from_iter((0..REQUESTS).map(claim));
     assert!(claims.iter_mut().all(|claim| claim.now_or_never().is_none()));
@@ -453,9 +430,11 @@ async fn requests_share_their_calls_to_the_leader_and_each_gets_its_own_token() 
     let results = join_all(claims).await;
     assert!(asked(&trio, node) - before <= REQUESTS / 4, "{} calls", asked(&trio, node) - before);
     for (number, result) in (0..).zip(results) {
-        let placement = result.placement.expect("is placed");
-        assert_eq!((placement.expires_ms - first_ms) / 10_000, number);
+        let placement = result.expect("is placed");
+        // The cap of one play shows whose token it is.
+        let again = BuildSlateRequest { listener_id: format!("together-{number}"), ..slate_request(CAMPAIGN) };
         let results = trio.node(node).router().report(&streamed(&placement.token), trio.deadline()).await;
         assert_eq!(results[0].status(), OutcomeStatus::Billed);
+        assert_eq!(slates::placements(trio.node(node), &again).await, []);
     }
 }

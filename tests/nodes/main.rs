@@ -19,12 +19,13 @@ mod lists;
 mod mutants;
 mod news;
 mod node;
-mod offers;
+
 mod owners;
 mod partition;
 mod patience;
 mod register;
 mod reports;
+mod scores;
 mod shares;
 mod slates;
 mod status;

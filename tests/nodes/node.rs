@@ -12,8 +12,9 @@ use andante_campaign::{
     version::Version,
 };
 use andante_management::WriteError;
+use andante_testkit::slates;
 use andante_virtual_time::wait_a_moment;
-use fixture::{Fixture, dry_run, events, request, spec};
+use fixture::{Fixture, events, request, spec};
 
 #[tokio::test(start_paused = true)]
 async fn a_placement_bills_once() {
@@ -65,21 +66,20 @@ async fn a_paused_campaign_places_nothing_from_the_answer_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dry_runs_hand_out_nothing_and_reserve_nothing() {
+async fn scores_hand_out_nothing_and_reserve_nothing() {
     let fixture = Fixture::start().await;
     fixture.create(spec("c1")).await;
     fixture.create(spec("c2")).await;
     fixture.place(&request("track-c1")).await;
     // The second campaign has met no traffic yet.
     for track in ["track-c1", "track-c2"] {
-        let response = fixture.score(&dry_run(track)).await;
-        let [offer] = &response.offers[..] else { panic!("{response:?}") };
-        assert!(offer.score > 0.0 && offer.quote.is_empty(), "{offer:?}");
+        let response = slates::scores(&fixture.node, &request(track)).await;
+        assert!(response.scores.last() > Some(&0.0), "{response:?}");
     }
     let ticks = fixture.ticks();
     fixture.placements(&request("track-c1")).await;
     fixture.tick_after(ticks).await;
-    assert_eq!(fixture.node.metrics().actors_alive.get(), 1, "a dry run wakes no actor");
+    assert_eq!(fixture.node.metrics().actors_alive.get(), 1, "a request for scores wakes no actor");
     assert_eq!(fixture.open_micros("c2"), 0);
 }
 

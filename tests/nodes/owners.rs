@@ -311,9 +311,9 @@ impl<'a> Caller<'a> {
                 let info: v1::GetServerInfoResponse = self.call(method, ()).await.expect("every token may ask");
                 format!("{:?}", v1::GetServerInfoResponse { now_ms: 0, ..info })
             }
-            Score
-            | BuildSlate
-            | Claim
+            BuildSlate
+            | GetScores
+            | FinishSlate
             | Report
             | Reverse
             | CreateFeedReader

@@ -66,8 +66,7 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
 
     put(&client, vec![TrackUpdate { ineligible_reason: Some("explicit".into()), ..track("track-a", &owner) }]).await;
     until_barred(&trio, "a", &["not eligible: explicit"]).await;
-    let explained = v1::ScoreRequest { explain: true, ..slate_request("a").into_score_request() };
-    while !node.router().score(&explained, trio.deadline()).await.decisions.is_empty() {
+    while !andante_testkit::slates::scores(&node, &slate_request("a")).await.decisions.is_empty() {
         wait_a_moment().await;
     }
 

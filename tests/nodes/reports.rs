@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use andante_api::v1::{self, ClaimStatus, DecisionReason, OutcomeStatus, ReportDimension as By};
+use andante_api::v1::{self, DecisionReason, OutcomeStatus, ReportDimension as By};
 use andante_client::{Client, ClientConfig};
 use andante_cluster::env::Clock;
 use andante_testkit::{
@@ -139,12 +139,11 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
             .await
             .expect("creates")
     };
-    let for_offers = v1::ScoreRequest { explain: true, ..slate_request("a").into_score_request() };
     // Scores on a node until the reply passes a test.
-    let until = async |node: usize, test: fn(&v1::ScoreResponse) -> bool| {
+    let until = async |node: usize, test: fn(&v1::GetScoresResponse) -> bool| {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let reply = trio.node(node).router().score(&for_offers, deadline).await;
+            let reply = slates::scores(trio.node(node), &slate_request("a")).await;
             if test(&reply) {
                 return reply;
             }
@@ -153,7 +152,7 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
         }
     };
     create("a").await;
-    let quotes = vec![until(1, |reply| !reply.offers.is_empty()).await.offers.remove(0).quote];
+    until(1, |reply| reply.scores[5] > 0.0).await;
     client
         .block_track(v1::BlockTrackRequest {
             track_id: "track-a".into(),
@@ -162,22 +161,22 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
         })
         .await
         .expect("blocks");
-    let claim = v1::ClaimRequest { quotes, ..Default::default() };
-    assert_eq!(trio.node(0).router().claim(&claim, trio.deadline()).await[0].status(), ClaimStatus::NotRunning);
+    let proposed = slates::finish(trio.node(0), &slate_request("a"), &[0, 1, 2, 3, 5]).await;
+    assert!(proposed.tracks.iter().map(|track| track.candidate).eq(0..5), "{proposed:?}");
     assert!(create("later").await.warnings.iter().any(|warning| warning.contains("dispute")));
     for node in 0..NODES {
         let reply = until(node, |reply| {
             reply.decisions.iter().filter(|d| d.reason() == DecisionReason::TrackBlocked).count() == 2
         })
         .await;
-        assert!(reply.offers.is_empty(), "{reply:?}");
+        assert!(reply.scores == [0.0; 6], "{reply:?}");
     }
     client
         .unblock_track(v1::UnblockTrackRequest { track_id: "track-a".into(), owner: String::new() })
         .await
         .expect("unblocks");
     for node in 0..NODES {
-        until(node, |reply| !reply.offers.is_empty()).await;
+        until(node, |reply| reply.scores[5] > 0.0).await;
     }
 }
 

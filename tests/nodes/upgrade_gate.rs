@@ -5,8 +5,7 @@ use std::time::Duration;
 use andante_api::v1::{
     self, OperationKind, campaign_service_client::CampaignServiceClient, cluster_service_client::ClusterServiceClient,
     outcome_service_client::OutcomeServiceClient, owner_service_client::OwnerServiceClient,
-    score_service_client::ScoreServiceClient, server_service_client::ServerServiceClient,
-    slate_service_client::SlateServiceClient,
+    server_service_client::ServerServiceClient, slate_service_client::SlateServiceClient,
 };
 use andante_base::{
     feature::{FEATURE_LEVEL, PREVIOUS_RELEASE},
@@ -93,7 +92,10 @@ async fn while_an_old_node_is_down_calls_are_unavailable_no_book_changes_and_the
         CampaignServiceClient::new(channel()).list_campaigns(v1::ListCampaignsRequest::default()).await.err(),
         OwnerServiceClient::new(channel()).set_terms(terms).await.err(),
         SlateServiceClient::new(channel()).build_slate(slate_request("a")).await.err(),
-        ScoreServiceClient::new(channel()).score(request("a")).await.err(),
+        SlateServiceClient::new(channel())
+            .get_scores(v1::GetScoresRequest { slate: Some(request("a")), explain: false })
+            .await
+            .err(),
         OutcomeServiceClient::new(channel()).report(streamed(b"token")).await.err(),
     ];
     for (call, refusal) in refusals.into_iter().enumerate() {

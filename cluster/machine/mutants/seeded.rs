@@ -74,6 +74,7 @@ mutants! {
     GrantedToAnybody: "the leader sends a node allowances that were granted to other nodes",
     CapPerNode: "for frequency caps a node counts only its own placements",
     HistoryIgnored: "frequency caps do not count the promotions in a request's history",
+    OwnTrackBills: "a track that both the own slate and the proposal have can get a token",
     PinMoved: "a pinned track of an own slate can be displaced",
     NothingHeldBack: "a cluster that continues without its majority holds no money back",
     JoinSettingIgnored: "a node that restarts does not look for its peers at the addresses of its `join` setting",

@@ -31,13 +31,30 @@ impl Auction {
     /// Counts the opportunity of a winner that must wait for its token. The controller would otherwise decide about that
     /// token before it has seen the traffic.
     pub fn count_waiting(&mut self, query: &ScoreQuery, awarded: &Awarded, winner: &Bid, cell: &Cell) {
-        let is_winner = |(candidate, entry, _): &&mut (u32, u32, SlateBid)| {
-            (*candidate, *entry) == (winner.candidate, winner.entry)
-        };
-        if let Some((.., bid)) = self.cell_bids.iter_mut().find(is_winner) {
-            cell.count_bid(query, bid, Standing::of(&awarded.contest, winner.candidate));
-            bid.is_counted = true;
+        let query = &self.for_cells(query);
+        for (candidate, entry, bid) in &mut self.cell_bids {
+            if (*candidate, *entry) == (winner.candidate, winner.entry) {
+                cell.count_bid(query, bid, Standing::of(&awarded.contest, winner.candidate));
+                bid.is_counted = true;
+            }
         }
+    }
+
+    /// Counts a request with a proposal as if relevances and boosts alone decided its slate, and returns the auction for the
+    /// proposal. Only this tells the cells which boosts their candidates need. Pacing learns the ratio of the real placements
+    /// to the ones that are expected here.
+    #[must_use]
+    pub fn expect<'c, C: AsRef<Cell> + 'c>(
+        mut self,
+        request: &AuctionRequest<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+    ) -> Self {
+        let awarded = self.contest(request, &cells);
+        let expected = self.count(request, &cells, &awarded).cost;
+        for winner in &awarded.contest.winners {
+            cells(winner.candidate)[winner.entry as usize].as_ref().traffic().expect_placement();
+        }
+        Self { expected: Some(expected), ..self.without_cutoff() }
     }
 
     /// Tells the cells what their candidates needed in the final contest, and measures the slate in which the `played`
@@ -49,8 +66,32 @@ impl Auction {
         awarded: &Awarded,
         played: &[Bid],
     ) -> Concluded {
+        let contest = &awarded.contest;
+        let query = &self.for_cells(request.query);
+        let Concluded { cost, losers } = self.count(&AuctionRequest { query, ..*request }, &cells, awarded);
+        if !request.query.is_dry_run {
+            for position in contest.displaced_by_paid() {
+                for cell in cells(position) {
+                    cell.as_ref().count_displaced(request.query, request.tracks[position as usize]);
+                }
+            }
+        }
+        let mut cost = self.expected.unwrap_or(cost);
+        cost.cost = contest.cost(request.relevances, played);
+        cost.opt_ins.cost = contest.opt_in_cost(request.relevances, played);
+        cost.displacement = contest.displacement(played);
+        Concluded { cost, losers }
+    }
+
+    /// Tells the cells what their candidates needed in a contest. The result has no cost yet.
+    fn count<'c, C: AsRef<Cell> + 'c>(
+        &mut self,
+        request: &AuctionRequest<'_>,
+        cells: impl Fn(u32) -> &'c [C],
+        awarded: &Awarded,
+    ) -> Concluded {
         let Awarded { contest, protected, withdrawn, beyond_cap } = awarded;
-        let AuctionRequest { query, relevances, .. } = *request;
+        let query = request.query;
         self.excluded.extend(beyond_cap.iter().map(|&(candidate, campaign)| (candidate, campaign, CAPPED)));
         if !self.excluded.is_empty() {
             self.excluded.sort_unstable_by_key(|&(candidate, campaign, _)| (candidate, campaign));
@@ -66,10 +107,6 @@ impl Auction {
         let counts = !query.is_dry_run;
         if counts {
             self.charge_protection(request, &cells, contest, protected);
-            for position in contest.displaced_by_paid() {
-                let track = request.tracks[position as usize];
-                cells(position).iter().for_each(|cell| cell.as_ref().count_displaced(query, track));
-            }
         }
         let mut losers = Vec::new();
         let mut opt_ins = OptInSlate::default();
@@ -99,12 +136,7 @@ impl Auction {
         // Other nodes send an opt-in's score but not its boost cap, so the score serves as a lower bound for the cap.
         opt_ins.boost_cap = self.opt_ins.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
         let bids = self.cell_bids.iter().map(|(.., bid)| bid);
-        let cost = SlateCost {
-            opt_ins: OptInSlate { cost: contest.opt_in_cost(relevances, played), ..opt_ins },
-            displacement: contest.displacement(played),
-            ..SlateBid::summary(bids, self.context, contest.cost(relevances, played))
-        };
-        Concluded { cost, losers }
+        Concluded { cost: SlateCost { opt_ins, ..SlateBid::summary(bids, self.context) }, losers }
     }
 
     /// Takes credit from the campaigns that protect tracks. If protection has cost another campaign a play that no higher
@@ -121,7 +153,7 @@ impl Auction {
             bid.is_shut_out(standing) && !contest.is_opt_in(*candidate)
         };
         let is_harmful = contest.keeps_out() && self.cell_bids.iter().any(is_shut_out);
-        let charged = if is_harmful { contest.contested() } else { contest.outranked() };
+        let charged = if is_harmful { contest.contested() } else { contest.winners.len() };
         for (position, _) in request.organic.slate().rev().take(charged) {
             if let Some((_, entry)) = protected.iter().find(|(candidate, _)| *candidate == position) {
                 cells(position)[*entry].as_ref().spare(request.query, request.tracks[position as usize], is_harmful);

@@ -87,8 +87,8 @@ impl SlateBid {
         self.is_opt_in
     }
 
-    /// What a slate with these bids and this cost tells the meter of its surface about paid campaigns.
-    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, context: BidContext, cost: f64) -> SlateCost {
+    /// What a slate with these bids tells the meter of its surface about paid campaigns.
+    pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, context: BidContext) -> SlateCost {
         let mut is_lowered = false;
         let mut sum_micros = 0.0;
         let mut prices = 0u32;
@@ -100,7 +100,7 @@ impl SlateBid {
                 prices += 1;
             }
         }
-        SlateCost { cost, is_lowered, price_micros: sum_micros / f64::from(prices.max(1)), ..SlateCost::default() }
+        SlateCost { is_lowered, price_micros: sum_micros / f64::from(prices.max(1)), ..SlateCost::default() }
     }
 }
 

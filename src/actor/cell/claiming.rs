@@ -11,14 +11,14 @@ use andante_machine::mutant;
 
 use super::{Cell, CellSettings, HolderState, ScoreQuery, TakeRefused, Taken};
 
-/// After a claim has waited in vain, the cell makes no offers without a token for this long.
+/// After a claim has waited in vain, the cell makes no bids without a token for this long.
 const PAUSE_MS: u64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct State {
     /// A claim or another node has found no token since the actor's previous step.
     waits: AtomicBool,
-    /// Until this monotonic time, free money alone is no reason to make an offer.
+    /// Until this monotonic time, free money alone is no reason to bid.
     paused_until_ms: AtomicU64,
     /// Until this time in UTC, the daily cap leaves nothing for another allowance.
     capped_until_ms: AtomicU64,
@@ -26,10 +26,10 @@ pub(super) struct State {
     waiting: AtomicU32,
 }
 
-/// A claim on this node that waits for a token. While one exists, the cell makes offers only from its own tokens.
+/// A claim on this node that waits for a token. While one exists, the cell bids only from its own tokens.
 ///
-/// Pacing counts a claim only when it gets its token. Without this brake, slow allowances would look like a ranker that
-/// claims little, and the campaign would answer with even more offers.
+/// Pacing counts a claim only when it gets its token. Without this brake, slow allowances would look like a model that
+/// seldom follows the scores, and the campaign would answer with even higher ones.
 pub struct WaitingClaim(Arc<Cell>);
 
 impl WaitingClaim {
@@ -56,7 +56,7 @@ pub enum ClaimRefused {
 }
 
 impl Cell {
-    /// Issues a token for an offer that was made at this `revision` of the campaign.
+    /// Issues a token for a bid that was made at this `revision` of the campaign.
     ///
     /// `awaits_allowance` is called only on the leader, and only if it has no token. It returns the result of
     /// [`Cell::awaits_allowance`] for the leader's book.
@@ -153,12 +153,6 @@ impl Cell {
         }
     }
 
-    /// Records that a claim was refused because its slate had its share of promoted tracks.
-    pub fn claim_exceeded_share(&self) {
-        self.traffic().lost(LostReason::SlateFull);
-        self.schedule().wake();
-    }
-
     /// Records that a claim has waited until its deadline.
     pub fn claim_timed_out(&self, monotonic_ms: u64) {
         self.traffic().lost(LostReason::NoAllowance);
@@ -193,7 +187,7 @@ fn check_quote(settings: &CellSettings, now_ms: u64, revision: u32) -> Result<()
     // A quote has only the low bits of the revision.
     let edits = (settings.revision as u32).wrapping_sub(revision) as i32;
     if edits < 0 {
-        // The offer was made after a change of the campaign, and that change has not reached this node yet.
+        // The bid was made after a change of the campaign, and that change has not reached this node yet.
         Err(ClaimRefused::NotYet)
     } else if !settings.active || now_ms >= settings.end_ms {
         Err(ClaimRefused::Final(ClaimStatus::NotRunning))

@@ -321,7 +321,7 @@ impl Cell {
         }
         let block = self.tokens().borrow_block();
         let block = block.as_ref().ok_or(TakeRefused::NoAllowance)?;
-        // An offer has promised the current price, and the allowance may have been granted at another one.
+        // The bid has named the current price, and the allowance may have been granted at another one.
         let has_other_price = block.price_micros != settings.price_micros;
         if has_other_price || block.number < settings.recalled_below {
             self.tokens().give_back();

@@ -22,7 +22,7 @@ pub struct Traffic {
     floor_due_bits: AtomicU64,
     spared: AtomicU64,
     displaced: AtomicU64,
-    /// The offers that were won with the current throttle. A step does not reset this.
+    /// The bids that have won with the current throttle. A step does not reset this.
     wins: AtomicU64,
     lost: [AtomicU64; LostReason::COUNTED],
     /// Value per micro of the latest opportunities, as the bits of a float.
@@ -85,15 +85,8 @@ impl Traffic {
         self.spared.load(Ordering::Relaxed)
     }
 
-    /// Counts an offer that is sent to a caller.
-    pub fn offered(&self) {
-        self.offered_in_slate();
-        self.won();
-    }
-
-    /// Counts a winner of a finished slate as an offer, once it is known that the frequency cap allows it. The throttle has
-    /// counted it before.
-    pub fn offered_in_slate(&self) {
+    /// Counts a bid that wins by its relevance, and that the frequency cap allows.
+    pub fn expect_placement(&self) {
         self.offered.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -207,7 +207,7 @@ pub enum Role {
     /// Not set. This value is invalid in a request.
     #[cfg_attr(feature = "clap", value(skip))]
     Unspecified = 0,
-    /// Allows requesting scores, offers and placements, and claiming offers.
+    /// Allows requesting slates and scores.
     Score = 1,
     /// Allows reporting outcomes.
     Outcome = 2,
@@ -1192,7 +1192,7 @@ pub struct ClusterPeriod {
     /// False if a node of that time was down, does not answer now, has left the cluster, or keeps no figures.
     #[prost(bool, tag = "3")]
     pub complete: bool,
-    /// The Score, Claim and Report calls. BuildSlate counts as Score.
+    /// The calls of SlateService, under the name `Score`, and the Report calls.
     #[prost(message, repeated, tag = "4")]
     pub calls: ::prost::alloc::vec::Vec<PeriodCalls>,
 }
@@ -1422,7 +1422,7 @@ pub struct GetLiftRequest {
     #[prost(string, tag = "2")]
     pub owner: ::prost::alloc::string::String,
 }
-/// The response of GetLift. Only placements that were claimed with `hold_out_share`, `measures_lift` or `hold_out` count.
+/// The response of GetLift. Only the placements of requests with `hold_out_share` count.
 /// Each campaign is compared with its own hold-outs, and the results are added up.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1430,7 +1430,7 @@ pub struct GetLiftResponse {
     /// The cluster's currency. It is empty if the operator has not named one.
     #[prost(string, tag = "1")]
     pub currency: ::prost::alloc::string::String,
-    /// The number of campaigns that are included. Each has claims with `hold_out_share`, or at least two listeners in both
+    /// The number of campaigns that are included. Each has placements with `hold_out_share`, or at least two listeners in both
     /// groups.
     #[prost(uint64, tag = "2")]
     pub campaigns: u64,
@@ -1465,7 +1465,7 @@ pub struct GetLiftResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LiftGroup {
-    /// The number of claimed placements.
+    /// The number of placements.
     #[prost(uint64, tag = "1")]
     pub placements: u64,
     /// The number of those that became a stream. Late plays count in both groups, whether or not they bill.
@@ -1717,7 +1717,7 @@ pub struct ReportFigures {
     /// The number of late plays that could not bill, because no money was free.
     #[prost(uint64, tag = "15")]
     pub unfunded: u64,
-    /// How often a paid campaign's offer or placement has displaced an opted-in track from a slate. The count lags by up to a
+    /// How often a paid campaign's placement has displaced an opted-in track from a slate. The count lags by up to a
     /// quarter of an hour. It is 0 by track, artist, surface, market and arm.
     #[prost(uint64, tag = "16")]
     pub displaced: u64,
@@ -2145,7 +2145,7 @@ pub struct Ledger {
     /// The number of open allowances.
     #[prost(uint32, tag = "12")]
     pub open_allowances: u32,
-    /// The number of placements that were claimed as hold-outs. Their outcomes are not part of the counts above.
+    /// The number of hold-outs. Their outcomes are not part of the counts above.
     #[prost(uint64, tag = "13")]
     pub held_out: u64,
     /// The number of hold-outs whose track was streamed without the promotion.
@@ -2825,7 +2825,8 @@ pub struct WatchPacingResponse {
         )
     )]
     pub phase: i32,
-    /// The measured probability that an offer is claimed. It is 1 for a campaign that has made no offers.
+    /// The real placements for each one that relevances and boosts predict. It departs from 1 if rankers' own models build the
+    /// slates, or if winners get no token.
     #[prost(double, tag = "12")]
     pub claimed_share: f64,
     /// Whether the campaign has a goal in plays. The amounts in this message are then numbers of plays.
@@ -3310,7 +3311,7 @@ pub enum DeliveryCondition {
     Price = 15,
     /// The cluster's promoted share leaves enough room.
     PromotedShare = 17,
-    /// Rankers claim enough offers.
+    /// Rankers' own models follow the campaign's scores often enough.
     OffersClaimed = 18,
     /// Placements get outcomes.
     OutcomesReported = 19,
@@ -5865,8 +5866,7 @@ pub struct SurfaceCost {
     /// The number of recent slates. A slate's weight falls to about a third within five minutes.
     #[prost(double, tag = "2")]
     pub slates: f64,
-    /// The share of a slate's summed relevance that promotion gives up, averaged over these slates. Every offer counts as
-    /// played, unless the ranker reports its `OfferUsage`.
+    /// The share of a slate's summed relevance that promotion gives up, averaged over these slates.
     #[prost(double, tag = "3")]
     pub cost: f64,
     /// The surface's limit on that cost, or 0 if it has none.
@@ -5982,7 +5982,8 @@ pub struct NodeStatus {
     /// How the node reaches each other node. Empty if the node did not answer.
     #[prost(message, repeated, tag = "14")]
     pub links: ::prost::alloc::vec::Vec<Link>,
-    /// The node's recent Score, Claim and Report calls. Empty if the node did not answer.
+    /// The node's recent calls of SlateService, under the name `Score`, and its Report calls.
+    /// Empty if the node did not answer.
     #[prost(message, repeated, tag = "15")]
     pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
     /// The Score calls per second that clients have sent to this node in about the last ten seconds. This work does not move
@@ -8563,7 +8564,7 @@ pub mod backup_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A listener, their candidate tracks and the length of their slate. ScoreRequest has more about the fields of the same name.
+/// A listener, their candidate tracks and the length of their slate.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BuildSlateRequest {
     /// An optional id of up to 64 bytes. It appears in traces and in the decision log.
@@ -8572,22 +8573,27 @@ pub struct BuildSlateRequest {
     /// Required. A stable, pseudonymous id of the listener, 1 to 128 bytes.
     #[prost(string, tag = "2")]
     pub listener_id: ::prost::alloc::string::String,
-    /// Required. Where the tracks will appear, such as `radio`.
+    /// Required. Where the tracks will appear, such as `radio`. It has 1 to 32 lowercase letters, digits, underscores or
+    /// hyphens.
     #[prost(string, tag = "3")]
     pub surface: ::prost::alloc::string::String,
-    /// Required. The listener's country, such as `SE`.
+    /// Required. The listener's country as an ISO 3166-1 alpha-2 code in capitals, such as `SE`.
     #[prost(string, tag = "4")]
     pub market: ::prost::alloc::string::String,
-    /// 1 to 500 candidate tracks. Give either this field or the cheaper lists `track_ids` and `relevances`.
+    /// 1 to 500 candidate tracks. If a track is listed more than once, its highest relevance is used. Give either this
+    /// field or the cheaper lists `track_ids` and `relevances`.
     #[prost(message, repeated, tag = "5")]
     pub candidates: ::prost::alloc::vec::Vec<Candidate>,
-    /// Required. The number of tracks that you will play or show, from 1 to 500.
+    /// Required. The number of tracks that you will play or show, from 1 to 500. At most the cluster's `promoted_share` of
+    /// them is promoted.
     #[prost(uint32, tag = "6")]
     pub slate_length: u32,
-    /// Candidates down to this rank are not promoted, because the listener would soon hear them anyway.
+    /// Candidates down to this rank are not promoted, because the listener would soon hear them anyway. The most relevant
+    /// candidate has rank 1.
     #[prost(uint32, tag = "7")]
     pub organic_depth: u32,
-    /// The optional name of the model that computed the relevances, up to 64 bytes.
+    /// The optional name of the model that computed the relevances, up to 64 bytes. Relevances are compared only with
+    /// others from the same surface and model.
     #[prost(string, tag = "8")]
     pub model: ::prost::alloc::string::String,
     /// The number of promoted tracks and hold-outs that this listener has had recently, for the cluster's `listener_cap`.
@@ -8616,8 +8622,13 @@ pub struct BuildSlateRequest {
     /// `hold_out_share` above 0.
     #[prost(bool, optional, tag = "16")]
     pub hold_out: ::core::option::Option<bool>,
-    /// The listener's recent promotions. The node then counts them for the frequency caps, and stores nothing for the caps.
-    /// Send an empty history for a listener who has none. If the field is not set, the cluster does the counting.
+    /// The listener's recent promotions. The node then counts them for the frequency caps, and the cluster stores nothing.
+    /// Send an empty history for a listener who has none.
+    ///
+    /// If the field is not set, the cluster does the counting, and a node learns of another node's placements after about a
+    /// second. A placement that is reported in its hold time, except as NOT_USED, counts for a whole window from that report.
+    /// A backup does not have this count. Any other placement counts until it is released or can no longer bill, and a node
+    /// that restarts forgets it. A placement that counts for lift counts for a whole window, whatever is reported.
     #[prost(message, optional, tag = "17")]
     pub history: ::core::option::Option<PromotionHistory>,
     /// Says that the first `slate_length` candidates are your slate, in order. Promotion then changes only the positions of
@@ -8634,8 +8645,8 @@ pub struct BuildSlateRequest {
 /// each placement of a response, including hold-outs. Remove one when you report it as NOT_USED, unless its request had a
 /// `hold_out_share`. Keep at least the latest 2,000. The two lists have one entry for each promotion, in any order.
 ///
-/// Requests with a history and requests without one do not count each other's placements. Concurrent requests for one
-/// listener may each give up to the cap.
+/// A node also remembers its own placements for five seconds, so send a listener's parallel requests to one node. Requests
+/// with a history and requests without one do not count each other's placements.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Deserialize),
@@ -8727,109 +8738,65 @@ pub struct RefusedOffer {
     #[prost(enumeration = "ClaimStatus", tag = "3")]
     pub status: i32,
 }
-/// A listener and the tracks that the caller is considering for them.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Deserialize),
-    serde(default, deny_unknown_fields)
-)]
+/// The request of GetScores.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ScoreRequest {
-    /// An optional id of up to 64 bytes. It appears in traces and in the decision log.
-    #[prost(string, tag = "1")]
-    pub request_id: ::prost::alloc::string::String,
-    /// Required. A stable, pseudonymous id of the listener, 1 to 128 bytes.
-    #[prost(string, tag = "2")]
-    pub listener_id: ::prost::alloc::string::String,
-    /// Required. Where the tracks will appear, such as `radio`, `autoplay` or `mix`. It has 1 to 32 lowercase letters,
-    /// digits, underscores or hyphens.
-    #[prost(string, tag = "3")]
-    pub surface: ::prost::alloc::string::String,
-    /// Required. The listener's country as an ISO 3166-1 alpha-2 code in capitals, such as `SE`.
-    #[prost(string, tag = "4")]
-    pub market: ::prost::alloc::string::String,
-    /// 1 to 500 candidate tracks. If a track is listed more than once, its highest relevance is used. Give either this
-    /// field or the packed lists `track_ids` and `relevances`.
-    #[prost(message, repeated, tag = "5")]
-    pub candidates: ::prost::alloc::vec::Vec<Candidate>,
-    /// Must be 0. To let Andante choose the placements, call BuildSlate.
-    #[prost(uint32, tag = "6")]
-    pub slots: u32,
-    /// The optional name of the model that computed the relevances, up to 64 bytes. Relevances are compared only with
-    /// others from the same surface and model.
-    #[prost(string, tag = "8")]
-    pub model: ::prost::alloc::string::String,
-    /// Required. It must be true.
-    #[prost(bool, tag = "9")]
-    pub offers: bool,
-    /// The candidates' track ids as a packed list, 1 to 500 of them. Packed lists cost less to send and to answer than
-    /// `candidates`.
-    #[prost(string, repeated, tag = "10")]
-    pub track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The relevance of each track in `track_ids`, in the same order. The values mean the same as in Candidate.
-    #[prost(double, repeated, tag = "11")]
-    pub relevances: ::prost::alloc::vec::Vec<f64>,
-    /// Requests an explanation of every campaign's decision. It changes nothing else.
-    #[prost(bool, tag = "12")]
+pub struct GetScoresRequest {
+    /// Required. The request as for BuildSlate. With `own_slate`, the tracks of that slate get no score. The relevances decide
+    /// only about campaigns' floors and the organic depth. Listeners who are held out get scores too.
+    #[prost(message, optional, tag = "1")]
+    pub slate: ::core::option::Option<BuildSlateRequest>,
+    /// Also explains what BuildSlate would decide about each candidate.
+    #[prost(bool, tag = "2")]
     pub explain: bool,
-    /// The group of your experiment that the listener belongs to, from 0 to 65,535. You choose the numbers, and 0 means no
-    /// experiment. Tokens record the arm.
-    #[prost(uint32, tag = "13")]
-    pub arm: u32,
-    /// Marks a trial. The node learns and counts nothing from it, and its offers have no quotes, so they cannot be claimed.
-    #[prost(bool, tag = "15")]
-    pub dry_run: bool,
-    /// Required. The number of tracks that you will play or show, from 1 to 500. Andante judges each candidate against the
-    /// track that it would displace. It promotes only tracks that would not be in the slate anyway, protects the tracks of
-    /// running campaigns, and holds the cluster's limit on listener cost. At most the cluster's `promoted_share` of the slate
-    /// is promoted.
-    #[prost(uint32, tag = "16")]
-    pub slate_length: u32,
-    /// For a ranker with rules of its own, such as one track for each artist: the lowest relevance in the slate that it
-    /// would build without promotion, from 0 to 1,000,000. Candidates with at least this relevance count as being in that
-    /// slate. With 0, the slate is the `slate_length` most relevant candidates.
-    #[prost(double, tag = "17")]
-    pub cutoff: f64,
-    /// Candidates down to this rank get no paid offer or placement, because the listener would soon hear them anyway. For
-    /// example, a radio whose visits usually have three slates of ten tracks gives 30. The most relevant candidate has rank 1.
-    #[prost(uint32, tag = "18")]
-    pub organic_depth: u32,
-    /// The number of promoted tracks that this listener has had recently, in a period that you choose. Count hold-outs too.
-    /// The response promotes at most the cluster's `listener_cap` less this number.
-    #[prost(uint32, tag = "19")]
-    pub promoted_recently: u32,
-    /// Up to 500 tracks that this listener has skipped. They are not promoted. Ids that are not candidates are ignored.
-    #[prost(string, repeated, tag = "20")]
-    pub skipped_track_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What became of the offers in earlier responses for this surface and model. Send it if rules of your own reject offers
-    /// or displace other tracks than the least relevant ones. Without it, the listener cost counts every offer as played.
-    #[prost(message, optional, tag = "21")]
-    pub earlier_usage: ::core::option::Option<OfferUsage>,
-    /// The listener's recent promotions, as in BuildSlateRequest. Send the same history with the claim.
-    #[prost(message, optional, tag = "22")]
-    pub history: ::core::option::Option<PromotionHistory>,
 }
-/// Sums over some responses with offers, and over the slates that were built from them. Report each response once, and
-/// soon, because one report counts for at most 50 offers. Offers that no report covers count as played.
-#[cfg_attr(
-    feature = "serde",
-    derive(serde::Deserialize),
-    serde(default, deny_unknown_fields)
-)]
-#[derive(Clone, Copy, PartialEq, ::prost::Message)]
-pub struct OfferUsage {
-    /// The offers without `protects`.
-    #[prost(uint32, tag = "1")]
-    pub offers: u32,
-    /// The sum of the responses' `listener_cost`.
-    #[prost(double, tag = "2")]
-    pub offered_cost: f64,
-    /// The promoted tracks in the slates.
-    #[prost(uint32, tag = "3")]
-    pub used: u32,
-    /// The sum of the shares of their relevance that the slates gave up. Each share is at most 1.
-    #[prost(double, tag = "4")]
-    pub used_cost: f64,
+/// The response of GetScores.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GetScoresResponse {
+    /// The score of each candidate, in the order of the request. It is 0 if no campaign would promote the track. A score of
+    /// 0.25 asks your model to treat the track as 25 % more relevant. It is at most the campaign's `boost_cap`, and the
+    /// highest one if several campaigns want the track.
+    #[prost(double, repeated, tag = "1")]
+    pub scores: ::prost::alloc::vec::Vec<f64>,
+    /// The positions of the candidates that promotion must not displace, starting at 0. Keep those of your own slate in the
+    /// proposal.
+    #[prost(uint32, repeated, tag = "2")]
+    pub protected_candidates: ::prost::alloc::vec::Vec<u32>,
+    /// The seed of the scores' random factor, for FinishSlate.
+    #[prost(fixed64, tag = "3")]
+    pub seed: u64,
+    /// Whether all relevant shards contributed to this response.
+    #[prost(message, optional, tag = "4")]
+    pub coverage: ::core::option::Option<Coverage>,
+    /// With `explain`, the decisions of all campaigns that contain one of the candidates, in the order of the candidates.
+    #[prost(message, repeated, tag = "5")]
+    pub decisions: ::prost::alloc::vec::Vec<CampaignDecision>,
+    /// The number of decisions that are left out, because `decisions` would exceed 3 MiB. The promotions are never left out.
+    /// Ask about fewer candidates to see the others.
+    #[prost(uint32, tag = "6")]
+    pub decisions_omitted: u32,
+}
+/// The request of FinishSlate.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FinishSlateRequest {
+    /// Required. The request as for BuildSlate, with `own_slate` set. It begins with the slate that your model has built
+    /// without the scores. All relevances are your model's final ones, without the scores.
+    #[prost(message, optional, tag = "1")]
+    pub slate: ::core::option::Option<BuildSlateRequest>,
+    /// Required. The slate that your model has built with the scores and the same random choices, as `slate_length` different
+    /// positions among the candidates, starting at 0.
+    #[prost(uint32, repeated, tag = "2")]
+    pub proposal: ::prost::alloc::vec::Vec<u32>,
+    /// The `seed` of the scores.
+    #[prost(fixed64, tag = "3")]
+    pub seed: u64,
+}
+/// The response of FinishSlate.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FinishSlateResponse {
+    /// The slate. Its tracks have the order of the proposal, except that pinned ones keep their positions. Its listener cost
+    /// compares its summed relevance with that of your own slate.
+    #[prost(message, optional, tag = "1")]
+    pub slate: ::core::option::Option<BuildSlateResponse>,
 }
 /// A track that the caller is considering.
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
@@ -8844,85 +8811,6 @@ pub struct Candidate {
     /// The rest of the request is answered as usual.
     #[prost(double, tag = "2")]
     pub relevance: f64,
-}
-/// The response of Score.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ScoreResponse {
-    /// Whether all relevant shards contributed to this response.
-    #[prost(message, optional, tag = "3")]
-    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
-    pub coverage: ::core::option::Option<Coverage>,
-    /// The offers, in the order of the request's candidates. Each track has at most one.
-    #[prost(message, repeated, tag = "4")]
-    pub offers: ::prost::alloc::vec::Vec<Offer>,
-    /// The time until which the offers can be claimed, in UTC milliseconds. It is 30 seconds after the call, or 0 if there
-    /// are no offers.
-    #[prost(uint64, tag = "5")]
-    pub offers_expire_ms: u64,
-    /// With `explain`, the decisions of all campaigns that contain one of the candidates. They are in the order of the
-    /// request's candidates. A candidate that no campaign contains has no entry.
-    #[prost(message, repeated, tag = "6")]
-    pub decisions: ::prost::alloc::vec::Vec<CampaignDecision>,
-    /// The number of decisions that are left out, because `decisions` would exceed 3 MiB. The promotions are never left out.
-    /// Ask about fewer candidates to see the others.
-    #[prost(uint32, tag = "8")]
-    pub decisions_omitted: u32,
-    /// The share of the slate's summed relevance that is lost if all offers replace the least relevant unprotected tracks.
-    #[prost(double, tag = "9")]
-    pub listener_cost: f64,
-    /// Whether the frequency caps were counted in the request's `history`.
-    #[prost(bool, tag = "10")]
-    pub used_history: bool,
-    /// The number of candidates that cannot be promoted, because their relevances are negative or not a number.
-    #[prost(uint32, tag = "11")]
-    pub invalid_candidates: u32,
-}
-/// A campaign's bid to promote one candidate, or to protect it. It reserves no money until it is claimed.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Offer {
-    /// The candidate's position in the request, starting at 0. For a repeated track it is the first position.
-    #[prost(uint32, tag = "1")]
-    pub candidate: u32,
-    /// The track's id.
-    #[prost(string, tag = "2")]
-    pub track_id: ::prost::alloc::string::String,
-    /// How much to boost the track. Rank by relevance × (1 + score), so that a score of 0.25 adds 25 %. The score of a paid
-    /// offer is above 0 and at most the campaign's `boost_cap`, which is 1 by default and never above 10.
-    ///
-    /// It is the campaign's one boost, which is the smallest that delivers its plan, multiplied by the track's quality. A
-    /// random factor from 0.95 to 1.05 decides between equal candidates.
-    ///
-    /// An opt-in's score is the common boost of all opt-ins, multiplied by the track's quality and its artist's floor factor.
-    #[prost(double, tag = "3")]
-    pub score: f64,
-    /// The name of the campaign. If several campaigns want the track, those compete whose scores move it into the slate.
-    /// The one with the highest price makes the offer, and ties are broken at random.
-    #[prost(string, tag = "4")]
-    pub campaign: ::prost::alloc::string::String,
-    /// The campaign's owner, who pays.
-    #[prost(string, tag = "5")]
-    pub owner: ::prost::alloc::string::String,
-    /// What the owner pays if the placement bills, in micros.
-    #[prost(uint64, tag = "6")]
-    pub price_micros: u64,
-    /// The signed quote to send to Claim. It is opaque, has at most 120 bytes, and cannot be reported as a token.
-    #[prost(bytes = "vec", tag = "7")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(serialize_with = "crate::json::token::serialize")
-    )]
-    pub quote: ::prost::alloc::vec::Vec<u8>,
-    /// The track belongs to a running campaign and is in the slate without promotion, so no promoted track may displace it.
-    /// Such an offer has no quote and no price, and nobody claims it. Its score is just enough to keep the track in the
-    /// slate, and is often 0. Only a response that also has an offer to claim contains any.
-    #[prost(bool, tag = "8")]
-    pub protects: bool,
-    /// The offer comes from an opt-in. Claim it like a paid offer, but never let it push a paid one out of the slate. Together
-    /// with `protects`, it means that the track is protected only against the offers of opt-ins.
-    #[prost(bool, tag = "9")]
-    pub opt_in: bool,
 }
 /// What one campaign decided about one candidate.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -8961,77 +8849,6 @@ pub struct CampaignDecision {
     #[prost(double, tag = "8")]
     pub relevance_needed: f64,
 }
-/// The offers that the caller has chosen.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClaimRequest {
-    /// Required. The quotes of 1 to 500 offers, exactly as Score returned them. They may come from different responses.
-    /// A quote that is listed more than once gets the same result each time, with the same token.
-    #[prost(bytes = "vec", repeated, tag = "1")]
-    pub quotes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    /// Claims the offers for a hold-out group, whose listeners do not get the promotion. A hold-out passes the same pacing
-    /// and frequency caps as any other claim, so both groups are selected alike. Its token never bills, and its money is
-    /// freed right after the call. Report its outcomes as usual if the listener plays the track anyway.
-    #[prost(bool, tag = "2")]
-    pub hold_out: bool,
-    /// An earlier expiry for the tokens, in milliseconds from now, from 1,000 to 3,600,000. 0 means each campaign's own hold
-    /// time. After `expires_ms`, a token is no longer guaranteed to be billable, but it still bills while its allowance is
-    /// open. Its money does not return sooner, and it never bills in a late window. Most callers leave this unset.
-    #[prost(uint64, tag = "3")]
-    pub hold_ms: u64,
-    /// An optional id of up to 64 bytes. It is used only for tracing.
-    #[prost(string, tag = "4")]
-    pub request_id: ::prost::alloc::string::String,
-    /// The number of tracks in the slate that these quotes are for, or 0 if you do not say. The call then makes at most the
-    /// cluster's `promoted_share` of this number as placements, rounded down. Earlier quotes go first, and those of
-    /// opt-ins go last. Each call is limited by itself, so claim a slate's offers in one call.
-    #[prost(uint32, tag = "5")]
-    pub slate_size: u32,
-    /// Says that the caller holds out a share of its listeners, and that this listener could have been one of them. The
-    /// placements then count for GetLift, whether or not you report an outcome for them. `hold_out` implies it.
-    #[prost(bool, tag = "6")]
-    pub measures_lift: bool,
-    /// The same as in ScoreRequest. The call makes at most the cluster's `listener_cap` less this number of placements or
-    /// hold-outs. The quotes go in the same order as for `slate_size`.
-    #[prost(uint32, tag = "7")]
-    pub promoted_recently: u32,
-    /// The share of listeners that the caller holds out, below 1, such as 0.1 for 10 %. Send it for both groups. GetLift
-    /// then stays right if the share changes, and if a listener is held out for the same track several times. A share above
-    /// 0 implies `measures_lift`.
-    #[prost(double, tag = "8")]
-    pub hold_out_share: f64,
-    /// The listener's recent promotions, as in BuildSlateRequest. All quotes must then be for this listener.
-    #[prost(message, optional, tag = "9")]
-    pub history: ::core::option::Option<PromotionHistory>,
-}
-/// The response of Claim.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClaimResponse {
-    /// One result for each quote, in the order of the request.
-    #[prost(message, repeated, tag = "1")]
-    pub results: ::prost::alloc::vec::Vec<ClaimResult>,
-}
-/// The result of claiming one quote.
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClaimResult {
-    /// Whether the quote was exchanged for a placement, or why not.
-    #[prost(enumeration = "ClaimStatus", tag = "1")]
-    #[cfg_attr(
-        feature = "serde",
-        serde(
-            serialize_with = "crate::json::by_name::serialize::<ClaimStatus, _>",
-            deserialize_with = "crate::json::by_name::deserialize::<ClaimStatus, _>"
-        )
-    )]
-    pub status: i32,
-    /// The placement. It is set only if the status is PLACED.
-    #[prost(message, optional, tag = "2")]
-    pub placement: ::core::option::Option<Placement>,
-    /// An explanation for people. It is empty if the status is PLACED.
-    #[prost(string, tag = "3")]
-    pub detail: ::prost::alloc::string::String,
-}
 /// A promoted track whose price has been reserved.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -9060,7 +8877,7 @@ pub struct Placement {
     /// What the campaign pays if the token bills, in micros. It is 0 for a hold-out.
     #[prost(uint64, tag = "6")]
     pub price_micros: u64,
-    /// Whether the placement was claimed as a hold-out, so that it never bills.
+    /// Whether the placement is a hold-out, so that it never bills.
     #[prost(bool, tag = "7")]
     pub hold_out: bool,
     /// The placement's id, as text of at most 83 letters and digits. The results of its outcomes, the feed and the decision
@@ -9112,7 +8929,7 @@ pub struct MissingShard {
 pub enum DecisionReason {
     /// Not set.
     Unspecified = 0,
-    /// The response has the campaign's offer or placement for this candidate.
+    /// The campaign moves the candidate into the slate.
     Promoted = 1,
     /// The campaign is paused or ended, or is being deleted. The whole cluster may also be paused after a restore.
     NotActive = 2,
@@ -9164,6 +8981,8 @@ pub enum DecisionReason {
     NoCostLimit = 26,
     /// An opt-in of the campaign's owner moves the candidate into the slate, so the campaign need not pay for it.
     OwnOptIn = 27,
+    /// The proposal of a FinishSlate request does not have the track.
+    NotProposed = 28,
 }
 impl DecisionReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -9199,6 +9018,7 @@ impl DecisionReason {
             Self::BoostCap => "DECISION_REASON_BOOST_CAP",
             Self::NoCostLimit => "DECISION_REASON_NO_COST_LIMIT",
             Self::OwnOptIn => "DECISION_REASON_OWN_OPT_IN",
+            Self::NotProposed => "DECISION_REASON_NOT_PROPOSED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -9231,11 +9051,12 @@ impl DecisionReason {
             "DECISION_REASON_BOOST_CAP" => Some(Self::BoostCap),
             "DECISION_REASON_NO_COST_LIMIT" => Some(Self::NoCostLimit),
             "DECISION_REASON_OWN_OPT_IN" => Some(Self::OwnOptIn),
+            "DECISION_REASON_NOT_PROPOSED" => Some(Self::NotProposed),
             _ => None,
         }
     }
 }
-/// The result of claiming a quote. With any status except PLACED, nobody pays for the track, so rank it without its boost.
+/// Whether a track that has won a position got a token. With any status except PLACED, nobody pays for the track.
 #[cfg_attr(
     feature = "serde",
     derive(serde::Serialize),
@@ -9246,30 +9067,25 @@ impl DecisionReason {
 pub enum ClaimStatus {
     /// Not set.
     Unspecified = 0,
-    /// The result has a placement.
+    /// The track has a placement.
     Placed = 1,
-    /// The quote is older than 30 seconds. Score again.
+    /// The request reached the campaign's leader more than 30 seconds late, or the nodes' clocks disagree.
     Expired = 2,
-    /// The quote is damaged, or is not a quote.
+    /// The campaign's leader could not verify the node's request.
     InvalidQuote = 3,
-    /// Another cluster issued the quote, or this cluster was restored from a backup since.
+    /// The cluster was restored from a backup during the request.
     OtherCluster = 4,
-    /// The campaign was edited after the offer. Score again.
+    /// The campaign was edited during the request.
     CampaignChanged = 5,
     /// The campaign is paused, ended or deleted, or its flight is over.
     NotRunning = 6,
-    /// The listener has reached the campaign's frequency cap. The node that made the offer may not have known that, and an
-    /// earlier quote of the same claim can be the cause.
+    /// The listener has reached the campaign's frequency cap.
     FrequencyCap = 7,
-    /// Since the offer, other placements have taken the rest of the budget, or all that its plan allows for now.
+    /// Other placements have taken the rest of the budget, or all that its plan allows for now.
     NoBudget = 8,
-    /// No token could be issued before the deadline. You may claim the quote again. If the answer of another node was
-    /// lost, the money of one token stays reserved until that token expires.
+    /// No token could be issued before the deadline. If the answer of another node was lost, the money of one token stays
+    /// reserved until that token expires.
     Unavailable = 9,
-    /// Other quotes of this claim have filled the promoted share of the slate.
-    PromotedShare = 10,
-    /// The listener has had the cluster's `listener_cap` of promoted tracks, counting the other quotes of this claim.
-    ListenerCap = 11,
 }
 impl ClaimStatus {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -9288,8 +9104,6 @@ impl ClaimStatus {
             Self::FrequencyCap => "CLAIM_STATUS_FREQUENCY_CAP",
             Self::NoBudget => "CLAIM_STATUS_NO_BUDGET",
             Self::Unavailable => "CLAIM_STATUS_UNAVAILABLE",
-            Self::PromotedShare => "CLAIM_STATUS_PROMOTED_SHARE",
-            Self::ListenerCap => "CLAIM_STATUS_LISTENER_CAP",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -9305,8 +9119,6 @@ impl ClaimStatus {
             "CLAIM_STATUS_FREQUENCY_CAP" => Some(Self::FrequencyCap),
             "CLAIM_STATUS_NO_BUDGET" => Some(Self::NoBudget),
             "CLAIM_STATUS_UNAVAILABLE" => Some(Self::Unavailable),
-            "CLAIM_STATUS_PROMOTED_SHARE" => Some(Self::PromotedShare),
-            "CLAIM_STATUS_LISTENER_CAP" => Some(Self::ListenerCap),
             _ => None,
         }
     }
@@ -9483,6 +9295,66 @@ pub mod slate_service_client {
                 .insert(GrpcMethod::new("andante.v1.SlateService", "BuildSlate"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
+        /// Returns a score for each candidate that a campaign would promote for this listener, for a ranker whose own model builds
+        /// the slate. Build a second slate with the scores, and pass both to FinishSlate. Only that call issues tokens.
+        ///
+        /// Safe to repeat, and fit for shadow traffic, because the node learns and counts nothing from it.
+        pub async fn get_scores(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetScoresRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetScoresResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.SlateService/GetScores",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.SlateService", "GetScores"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Takes the slates that your model has built without and with the scores, and returns the tracks to play. Call it even
+        /// if there were no scores, because only this call tells campaigns about their traffic. If it fails, play your own slate.
+        ///
+        /// A track gets a token only if the proposal adds it to your own slate, and a campaign promotes it now. The node puts a
+        /// displaced track back if the added track gets no token, or if the displaced one is pinned or protected. Other
+        /// differences between the slates stay, and bill nothing. If no track gets a token, the response is your own slate.
+        ///
+        /// It waits for allowances and can be repeated like BuildSlate. It needs feature level 9.
+        pub async fn finish_slate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FinishSlateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishSlateResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.SlateService/FinishSlate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.SlateService", "FinishSlate"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
     }
 }
 /// Generated server implementations.
@@ -9520,6 +9392,32 @@ pub mod slate_service_server {
             request: tonic::Request<super::BuildSlateRequest>,
         ) -> std::result::Result<
             tonic::Response<super::BuildSlateResponse>,
+            tonic::Status,
+        >;
+        /// Returns a score for each candidate that a campaign would promote for this listener, for a ranker whose own model builds
+        /// the slate. Build a second slate with the scores, and pass both to FinishSlate. Only that call issues tokens.
+        ///
+        /// Safe to repeat, and fit for shadow traffic, because the node learns and counts nothing from it.
+        async fn get_scores(
+            &self,
+            request: tonic::Request<super::GetScoresRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetScoresResponse>,
+            tonic::Status,
+        >;
+        /// Takes the slates that your model has built without and with the scores, and returns the tracks to play. Call it even
+        /// if there were no scores, because only this call tells campaigns about their traffic. If it fails, play your own slate.
+        ///
+        /// A track gets a token only if the proposal adds it to your own slate, and a campaign promotes it now. The node puts a
+        /// displaced track back if the added track gets no token, or if the displaced one is pinned or protected. Other
+        /// differences between the slates stay, and bill nothing. If no track gets a token, the response is your own slate.
+        ///
+        /// It waits for allowances and can be repeated like BuildSlate. It needs feature level 9.
+        async fn finish_slate(
+            &self,
+            request: tonic::Request<super::FinishSlateRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FinishSlateResponse>,
             tonic::Status,
         >;
     }
@@ -9645,6 +9543,96 @@ pub mod slate_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/andante.v1.SlateService/GetScores" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetScoresSvc<T: SlateService>(pub Arc<T>);
+                    impl<
+                        T: SlateService,
+                    > tonic::server::UnaryService<super::GetScoresRequest>
+                    for GetScoresSvc<T> {
+                        type Response = super::GetScoresResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetScoresRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SlateService>::get_scores(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetScoresSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.SlateService/FinishSlate" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinishSlateSvc<T: SlateService>(pub Arc<T>);
+                    impl<
+                        T: SlateService,
+                    > tonic::server::UnaryService<super::FinishSlateRequest>
+                    for FinishSlateSvc<T> {
+                        type Response = super::FinishSlateResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FinishSlateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as SlateService>::finish_slate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinishSlateSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -9682,406 +9670,6 @@ pub mod slate_service_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "andante.v1.SlateService";
     impl<T> tonic::server::NamedService for SlateServiceServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
-    }
-}
-/// Generated client implementations.
-pub mod score_service_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Tells a ranking service with rules of its own which of its candidate tracks to promote.
-    #[derive(Debug, Clone)]
-    pub struct ScoreServiceClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl<T> ScoreServiceClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ScoreServiceClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ScoreServiceClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// Scores up to 500 candidate tracks for one listener. The response has an offer for each candidate that a campaign moves
-        /// into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers that you use.
-        ///
-        /// Safe to repeat, because an offer reserves nothing.
-        pub async fn score(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ScoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::ScoreResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.ScoreService/Score",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.ScoreService", "Score"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-        /// Exchanges the quotes of offers for placements. Each placement has a token, and its price is reserved from the
-        /// campaign's budget. Only placements can be billed. Report what happened to each token with OutcomeService.
-        ///
-        /// Any node accepts the quotes of any other node. Check every result, because the call can succeed while single quotes
-        /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
-        /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
-        ///
-        /// Without a `history`, the cluster counts a listener's placements for frequency caps. A node learns about another
-        /// node's placements only after about a second. Nodes that serve the same listener within that second may each give up
-        /// to the cap.
-        ///
-        /// A placement that was reported in its hold time with any kind except NOT_USED counts toward the cap for a whole window
-        /// from that report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. Any
-        /// other placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until
-        /// it is released or the cap's window ends. A node that restarts forgets those placements, even if they were reported late.
-        /// A placement that counts for lift counts for a whole window from its claim, whatever is reported.
-        ///
-        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
-        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
-        pub async fn claim(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ClaimRequest>,
-        ) -> std::result::Result<tonic::Response<super::ClaimResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Raw;
-            let path = http::uri::PathAndQuery::from_static(
-                "/andante.v1.ScoreService/Claim",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("andante.v1.ScoreService", "Claim"));
-            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
-        }
-    }
-}
-/// Generated server implementations.
-pub mod score_service_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-        clippy::double_must_use,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ScoreServiceServer.
-    #[async_trait]
-    pub trait ScoreService: std::marker::Send + std::marker::Sync + 'static {
-        /// Scores up to 500 candidate tracks for one listener. The response has an offer for each candidate that a campaign moves
-        /// into the slate. Rank your candidates by relevance × (1 + score), and call Claim for the paid offers that you use.
-        ///
-        /// Safe to repeat, because an offer reserves nothing.
-        async fn score(
-            &self,
-            request: tonic::Request<super::ScoreRequest>,
-        ) -> std::result::Result<tonic::Response<super::ScoreResponse>, tonic::Status>;
-        /// Exchanges the quotes of offers for placements. Each placement has a token, and its price is reserved from the
-        /// campaign's budget. Only placements can be billed. Report what happened to each token with OutcomeService.
-        ///
-        /// Any node accepts the quotes of any other node. Check every result, because the call can succeed while single quotes
-        /// are refused. If a campaign has money but no allowance yet, the call waits for one until shortly before its
-        /// deadline. That usually takes about 100 ms. Without a deadline, the call takes at most one second.
-        ///
-        /// Without a `history`, the cluster counts a listener's placements for frequency caps. A node learns about another
-        /// node's placements only after about a second. Nodes that serve the same listener within that second may each give up
-        /// to the cap.
-        ///
-        /// A placement that was reported in its hold time with any kind except NOT_USED counts toward the cap for a whole window
-        /// from that report. This count survives restarts, leader changes and shard moves, but it is not part of a backup. Any
-        /// other placement counts until it is released or its allowance closes. If its campaign has a late window, it counts until
-        /// it is released or the cap's window ends. A node that restarts forgets those placements, even if they were reported late.
-        /// A placement that counts for lift counts for a whole window from its claim, whatever is reported.
-        ///
-        /// Not safe to repeat. Every call issues new tokens, even for the same quote. The tokens of a lost response are never
-        /// billed, but their money stays reserved until they expire. If you report two tokens for one play, both bill.
-        async fn claim(
-            &self,
-            request: tonic::Request<super::ClaimRequest>,
-        ) -> std::result::Result<tonic::Response<super::ClaimResponse>, tonic::Status>;
-    }
-    /// Tells a ranking service with rules of its own which of its candidate tracks to promote.
-    #[derive(Debug)]
-    pub struct ScoreServiceServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
-    }
-    impl<T> ScoreServiceServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
-            Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
-            }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
-        }
-    }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ScoreServiceServer<T>
-    where
-        T: ScoreService,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
-            Poll::Ready(Ok(()))
-        }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
-                "/andante.v1.ScoreService/Score" => {
-                    #[allow(non_camel_case_types)]
-                    struct ScoreSvc<T: ScoreService>(pub Arc<T>);
-                    impl<
-                        T: ScoreService,
-                    > tonic::server::UnaryService<super::ScoreRequest> for ScoreSvc<T> {
-                        type Response = super::ScoreResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ScoreRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ScoreService>::score(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ScoreSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/andante.v1.ScoreService/Claim" => {
-                    #[allow(non_camel_case_types)]
-                    struct ClaimSvc<T: ScoreService>(pub Arc<T>);
-                    impl<
-                        T: ScoreService,
-                    > tonic::server::UnaryService<super::ClaimRequest> for ClaimSvc<T> {
-                        type Response = super::ClaimResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ClaimRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as ScoreService>::claim(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ClaimSvc(inner);
-                        let codec = crate::unary::Raw;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
-            }
-        }
-    }
-    impl<T> Clone for ScoreServiceServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "andante.v1.ScoreService";
-    impl<T> tonic::server::NamedService for ScoreServiceServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -10432,7 +10020,7 @@ pub struct WatchDecisionsResponse {
     /// The decisions of score requests.
     #[prost(message, repeated, tag = "2")]
     pub decisions: ::prost::alloc::vec::Vec<DecisionRecord>,
-    /// The results of claims.
+    /// The placements of those decisions.
     #[prost(message, repeated, tag = "3")]
     pub claims: ::prost::alloc::vec::Vec<ClaimRecord>,
     /// The number of records that the node has dropped since its previous message, because its queue was full.
@@ -10469,7 +10057,8 @@ pub struct DecisionRecord {
     /// The arm of the caller's experiment.
     #[prost(uint32, tag = "8")]
     pub arm: u32,
-    /// It is `offers`. Records from before version 0.9.0 can also have `slots` or `preview`.
+    /// It is `proposal` for FinishSlate, and `offers` for BuildSlate.
+    /// Records from before version 0.9.0 can also have `slots` or `preview`.
     #[prost(string, tag = "9")]
     pub mode: ::prost::alloc::string::String,
     /// The candidates' tracks, in the order of the request.
@@ -10516,7 +10105,7 @@ pub struct BidRecord {
     /// The campaign's price, in micros.
     #[prost(uint64, tag = "9")]
     pub price_micros: u64,
-    /// If the bid became an offer, its id as 16 hexadecimal digits. ClaimRecord has the same id.
+    /// If the bid got a token, its id as 16 hexadecimal digits. ClaimRecord has the same id.
     #[prost(string, tag = "10")]
     pub offer_id: ::prost::alloc::string::String,
     /// In a record from before version 0.9.0, if the bid got a slot, the number of its token's allowance. Otherwise it is 0.
@@ -10540,13 +10129,13 @@ pub struct BidRecord {
     #[prost(double, optional, tag = "16")]
     pub probability: ::core::option::Option<f64>,
 }
-/// The result of claiming one offer.
+/// The token that a winning bid got.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClaimRecord {
-    /// When the offer was claimed, in UTC milliseconds.
+    /// When the token was issued, in UTC milliseconds.
     #[prost(uint64, tag = "1")]
     pub at_ms: u64,
-    /// The id of the offer, as in BidRecord. Offers of the same second that are equal in everything share their id.
+    /// The id of the bid, as in BidRecord.
     #[prost(string, tag = "2")]
     pub offer_id: ::prost::alloc::string::String,
     /// The keyed hash of the listener's id, as in FeedRow.
@@ -10558,13 +10147,13 @@ pub struct ClaimRecord {
     /// The number that distinguishes the campaign from others of the same name.
     #[prost(uint32, tag = "5")]
     pub incarnation: u32,
-    /// The track of the offer.
+    /// The promoted track.
     #[prost(string, tag = "6")]
     pub track_id: ::prost::alloc::string::String,
     /// The result.
     #[prost(enumeration = "ClaimStatus", tag = "7")]
     pub status: i32,
-    /// Whether the offer was claimed as a hold-out.
+    /// Whether the placement is a hold-out.
     #[prost(bool, tag = "8")]
     pub hold_out: bool,
     /// With PLACED, the number of the token's allowance. Otherwise it is 0.
@@ -10576,10 +10165,10 @@ pub struct ClaimRecord {
     /// With PLACED, the id of the placement.
     #[prost(string, tag = "11")]
     pub placement_id: ::prost::alloc::string::String,
-    /// Whether the placement counts for lift. That is so for a claim with `measures_lift`, `hold_out` or `hold_out_share`.
+    /// Whether the placement counts for lift. That is so for a request with `hold_out_share`.
     #[prost(bool, tag = "12")]
     pub measures_lift: bool,
-    /// The share of listeners that the claim said are held out, or 0.
+    /// The share of listeners that the request said are held out, or 0.
     #[prost(double, tag = "13")]
     pub hold_out_share: f64,
 }
@@ -13811,7 +13400,7 @@ pub struct ReportRequest {
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutcomeEvent {
-    /// Required. The placement's token, exactly as Claim or Score returned it.
+    /// Required. The placement's token, exactly as its slate had it.
     #[prost(bytes = "vec", tag = "1")]
     #[cfg_attr(
         feature = "serde",

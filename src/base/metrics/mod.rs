@@ -131,10 +131,9 @@ metrics! {
         "Candidates received in score requests";
     pub promotable: Counter = "score_promotable", "candidates",
         "Candidates with a promotion score above 0";
-    pub offers: Counter = "score_made", "offers",
-        "Offers sent to callers";
+
     claims: CounterBy<v1::ClaimStatus> = "claim", "quotes",
-        "Quotes that callers have claimed, by status";
+        "Winners that have asked for a token, by status";
     pub placements: Counter = "score_handed_out", "placements",
         "Placements handed out with a token";
     missing_shards: CounterBy<v1::MissingReason> = "score_missing", "shards",
@@ -374,7 +373,7 @@ impl Metrics {
         self.disk_free.set(gauge_value(space.disk_free));
     }
 
-    /// Counts the answer to one quote of a claim.
+    /// Counts whether a winner got its token.
     pub fn claim(&self, status: v1::ClaimStatus) {
         self.claims.inc(status);
         self.placements.inc_by((status == v1::ClaimStatus::Placed).into());
@@ -490,7 +489,7 @@ mod tests {
     fn every_metric_has_a_unit_a_sentence_and_a_unique_name() {
         let metrics = Metrics::new();
         // Families without a member are not scraped.
-        metrics.rpc.begin(Method::Score).finish(tonic::Code::Ok, 1);
+        metrics.rpc.begin(Method::BuildSlate).finish(tonic::Code::Ok, 1);
         metrics.peer.in_flight(1).set(0);
         metrics.build.get_or_create(&[("version", "1")]).set(1);
         metrics.task_restarts.get_or_create(&[("task", "attention")]).inc();
@@ -531,10 +530,10 @@ mod tests {
     #[test]
     fn an_rpc_counts_once_with_its_code_whatever_way_it_ends() {
         let metrics = Metrics::new();
-        let guard = metrics.rpc.begin(Method::Score);
+        let guard = metrics.rpc.begin(Method::BuildSlate);
         assert!(metrics.encode().contains("andante_rpc_in_flight_requests{method=\"Score\"} 1\n"));
         guard.finish(tonic::Code::Ok, 120);
-        drop(metrics.rpc.begin(Method::Score)); // the caller hung up
+        drop(metrics.rpc.begin(Method::BuildSlate)); // the caller hung up
         let text = metrics.encode();
         assert!(text.contains("andante_rpc_in_flight_requests{method=\"Score\"} 0\n"), "{text}");
         assert!(text.contains("andante_rpc_requests_total{method=\"Score\",code=\"OK\"} 1\n"), "{text}");

@@ -13,22 +13,26 @@ use crate::{
     rpc::Method,
 };
 
-/// The order is part of the stored form. BuildSlate counts as Score.
-const METHODS: [Method; 3] = [Method::Score, Method::Claim, Method::Report];
+/// The name of each count, and its position in the stored form. `Score` stands for all calls of `SlateService`. Position 1
+/// had the claims of releases before 0.9.0.
+const METHODS: [(&str, usize); 2] = [("Score", 0), ("Report", 2)];
 /// A reading covers at most this time, if there was another reading in it.
 const WINDOW: Duration = Duration::from_secs(60);
 /// The least time between two copies, which bounds their number. A shorter window would hold too few calls.
 const COPY_EVERY: Duration = Duration::from_secs(1);
 
-/// The durations and the number of failures of some Score, Claim and Report calls.
+/// The durations and the number of failures of some calls for slates and some reports.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CallCounts([(Durations, u64); METHODS.len()]);
 
 impl CallCounts {
     /// All calls since the node's start.
     pub fn read(metrics: &RpcMetrics) -> Self {
-        let slates = Self([metrics.totals(Method::BuildSlate), Default::default(), Default::default()]);
-        Self(METHODS.map(|method| metrics.totals(method))).and(&slates)
+        let mut counts = Self([Default::default(), metrics.totals(Method::Report)]);
+        for method in [Method::BuildSlate, Method::GetScores, Method::FinishSlate] {
+            counts = counts.and(&Self([metrics.totals(method), Default::default()]));
+        }
+        counts
     }
 
     /// The calls that were counted after an earlier reading.
@@ -44,18 +48,20 @@ impl CallCounts {
     /// Reads the form that nodes store and send.
     pub fn from_record(record: &[CountedCalls]) -> Self {
         let counts = |calls: &CountedCalls| (Durations::from_buckets(&calls.buckets), calls.failed);
-        Self(from_fn(|at| record.get(at).map(counts).unwrap_or_default()))
+        Self(METHODS.map(|(_, at)| record.get(at).map(counts).unwrap_or_default()))
     }
 
     /// The form that nodes store and send.
     pub fn to_record(self) -> Vec<CountedCalls> {
-        self.0.map(|(durations, failed)| CountedCalls { buckets: durations.buckets().to_vec(), failed }).into()
+        let [slates, reports] =
+            self.0.map(|(durations, failed)| CountedCalls { buckets: durations.buckets().to_vec(), failed });
+        vec![slates, CountedCalls::default(), reports]
     }
 
     /// The figures of each method, for calls that ended within `window_ms`.
     pub fn summary(&self, window_ms: u64) -> Vec<RecentCalls> {
-        let calls = |(method, (durations, failed)): (Method, (Durations, u64))| RecentCalls {
-            method: method.name().to_owned(),
+        let calls = |((method, _), (durations, failed)): ((&str, usize), (Durations, u64))| RecentCalls {
+            method: method.to_owned(),
             window_ms,
             count: durations.count(),
             failed: failed.min(durations.count()),
@@ -103,7 +109,7 @@ mod tests {
         let start = Instant::now();
         let mut window = CallWindow::new(start);
         let answer =
-            |calls, code, micros| (0..calls).for_each(|_| metrics.rpc.begin(Method::Score).finish(code, micros));
+            |calls, code, micros| (0..calls).for_each(|_| metrics.rpc.begin(Method::BuildSlate).finish(code, micros));
         let mut scores_at = |ms| {
             let calls = window.read(&metrics.rpc, start + Duration::from_millis(ms)).remove(0);
             [calls.window_ms, calls.count, calls.failed, calls.p50_micros, calls.p99_micros]

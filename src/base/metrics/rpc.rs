@@ -18,7 +18,7 @@ const CODES: usize = 17;
 
 /// The methods that alerts watch have a series for every code from the start. Otherwise `rate` would miss the first
 /// errors.
-const FROM_THE_START: [Method; 4] = [Method::BuildSlate, Method::Score, Method::Claim, Method::Report];
+const FROM_THE_START: [Method; 4] = [Method::BuildSlate, Method::GetScores, Method::FinishSlate, Method::Report];
 
 /// Counts RPCs.
 #[derive(Debug)]

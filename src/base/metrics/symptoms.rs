@@ -20,9 +20,8 @@ const KEPT_MINUTES: usize = 15;
 /// A share of fewer events in a minute says nothing.
 const EVENTS_MIN: u64 = 3;
 
-const SCORES: [Method; 2] = [Method::BuildSlate, Method::Score];
-const PROMOTING: [Method; 3] = [Method::BuildSlate, Method::Score, Method::Claim];
-const SERVING: [Method; 4] = [Method::BuildSlate, Method::Score, Method::Claim, Method::Report];
+const SCORES: [Method; 3] = [Method::BuildSlate, Method::GetScores, Method::FinishSlate];
+const SERVING: [Method; 4] = [Method::BuildSlate, Method::GetScores, Method::FinishSlate, Method::Report];
 /// The codes that are no mistake of the caller. Only a service's calls may not fail for lack of room.
 const FAILURES: [Code; 5] = [Code::Unavailable, Code::DeadlineExceeded, Code::Unknown, Code::Internal, Code::DataLoss];
 
@@ -61,8 +60,8 @@ const SYMPTOMS: [Symptom; 17] = [
         text: "more than 1 % of the slates and reports fail on NODE. Look for overload, a slow disk or a shard without a leader",
     },
     Symptom {
-        events: |it| calls_with(it, &PROMOTING, &[Code::Cancelled]),
-        limit: Limit::Share(0.05, |it| calls(it, &PROMOTING)),
+        events: |it| calls_with(it, &SCORES, &[Code::Cancelled]),
+        limit: Limit::Share(0.05, |it| calls(it, &SCORES)),
         kind: Kind::CallsFail,
         text: "callers give up on more than 5 % of their slates on NODE. The node is slow, or their deadline is too short",
     },
@@ -109,8 +108,9 @@ const SYMPTOMS: [Symptom; 17] = [
     Symptom {
         // A slate may wait for an allowance on purpose.
         events: |it| {
-            it.rpc.duration(Method::Score).count_above(100_000)
+            it.rpc.duration(Method::GetScores).count_above(100_000)
                 + it.rpc.duration(Method::BuildSlate).count_above(200_000)
+                + it.rpc.duration(Method::FinishSlate).count_above(200_000)
         },
         limit: Limit::Share(0.01, |it| calls(it, &SCORES)),
         kind: Kind::ServiceImpaired,
@@ -269,14 +269,14 @@ mod tests {
     async fn each_lasting_symptom_is_named_after_three_minutes_until_it_ends() {
         let troubles: [(Trouble, &str); 13] = [
             (|it| call(it, Method::Report, Code::ResourceExhausted, 1), "reports fail on node 7"),
-            (|it| drop(it.rpc.begin(Method::Claim)), "give up"),
+            (|it| drop(it.rpc.begin(Method::FinishSlate)), "give up"),
             (|it| outcome(it, OutcomeStatus::Unknown), "cannot process"),
             (|it| call(it, Method::GetReport, Code::Internal, 1), "calls other than"),
-            (|it| call(it, Method::Score, Code::InvalidArgument, 1), "as invalid"),
+            (|it| call(it, Method::GetScores, Code::InvalidArgument, 1), "as invalid"),
             (|it| outcome(it, OutcomeStatus::RefusedClosed), "never bill"),
             (|it| it.missing_shard(MissingReason::Deadline), "lack shards"),
             (|it| it.claim(ClaimStatus::Unavailable), "no token in time"),
-            (|it| call(it, Method::Score, Code::Ok, 100_001), "are slow"),
+            (|it| call(it, Method::GetScores, Code::Ok, 100_001), "are slow"),
             (|it| it.queue.observe_micros(60_000), "overloaded"),
             (|it| it.tick_lag.observe_micros(2_000_000), "reacts late"),
             (|it| _ = it.log_sync_micros.inc_by(600_000), "disk sync"),

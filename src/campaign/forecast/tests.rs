@@ -17,7 +17,7 @@ use crate::{
 const START_MS: u64 = 20_000 * DAY_MS;
 const TRACKS: usize = 800;
 const CANDIDATES: usize = 50;
-const SLATE: SlateRule = SlateRule { length: 10, cutoff: 0.0, organic_depth: 0, is_own: false };
+const SLATE: SlateRule = SlateRule { length: 10, organic_depth: 0, is_own: false };
 const STREAM_SHARE: f64 = 0.6;
 
 type Change = fn(&mut Campaign);

@@ -21,14 +21,14 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Counts a slate in which this share of the winners is played. Returns its use of the tighter limit. On average,
+    /// Counts a slate. Returns its use of the tighter limit. On average,
     /// that is 1 when the limit is met.
     ///
     /// The earlier slates decide which limit is tighter. The larger of two noisy numbers would be too high on average.
-    pub(super) fn observe(&mut self, limits: Limits, slate: &SlateCost, played_share: f64) -> [f64; 2] {
+    pub(super) fn observe(&mut self, limits: Limits, slate: &SlateCost) -> [f64; 2] {
         let costs = [slate.cost - slate.opt_ins.cost, slate.cost];
         let displaced = [slate.displacement.displaced_by_paid, slate.displacement.displaced];
-        let displaced = displaced.map(|tracks| f64::from(tracks) * played_share);
+        let displaced = displaced.map(f64::from);
         let tracks = f64::from(slate.displacement.tracks);
         let mean_tracks = (self.tracks_in_slates / self.slates.max(1.0)).max(1.0);
         let loads = std::array::from_fn(|round| {

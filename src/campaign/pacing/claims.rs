@@ -1,19 +1,19 @@
-//! Learns the share of a campaign's offers that callers claim.
+//! Learns how many tokens a campaign issues for each bid that wins by its relevance and its boost.
 //!
-//! A ranker may claim one offer in a hundred, so the memory is counted in claims and not in offers. A placement in a
-//! finished slate counts as an offer that was claimed, so that both kinds of traffic can be mixed.
+//! That ratio is about 1 if nodes build the slates. A ranker's own model may follow one score in a hundred, or add tracks that
+//! no boost would have moved. The memory is therefore counted in tokens. The code calls such a bid an *offer*, and a request
+//! for its token a *claim*.
 
-use crate::quote::QUOTE_LIFE_MS;
-
-/// The offers that count as claimed before the first one. The share starts at 1, so a new campaign is too slow at
-/// first and never too fast.
+/// The offers that count as claimed before the first one.
 const PRIOR: f64 = 1.0;
 /// The claims after which older counts have a third of their weight.
 const MEMORY: f64 = 25.0;
-/// In a short flight, the memory lasts at least this part of the flight instead of the life of a quote.
+/// The memory lasts at least this long, or this part of a short flight.
+const MEMORY_MIN_MS: u64 = 30_000;
 const FLIGHT_PART: u64 = 20;
-/// The lowest share that the plan makes up for.
+/// The lowest and the highest ratio that the plan makes up for.
 const SHARE_MIN: f64 = 1e-4;
+const SHARE_MAX: f64 = 100.0;
 
 /// Decayed counts of offers and claims.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -28,15 +28,15 @@ impl ClaimedShare {
         // The expected claims count too. Otherwise the share would never notice that claims have stopped.
         let by_claims = (claimed as f64).max(offered as f64 * self.mean()) / MEMORY;
         // An offer and its claim may be reported in different steps, so the memory must span the time between them.
-        let by_time = elapsed_ms as f64 / QUOTE_LIFE_MS.min(flight_ms / FLIGHT_PART).max(1) as f64;
+        let by_time = elapsed_ms as f64 / MEMORY_MIN_MS.min(flight_ms / FLIGHT_PART).max(1) as f64;
         let keep = (-by_claims.min(by_time)).exp();
         self.offered = self.offered * keep + offered as f64;
         self.claimed = self.claimed * keep + claimed as f64;
     }
 
-    /// The probability that an offer is claimed.
+    /// The claims for each offer.
     pub(super) fn mean(self) -> f64 {
-        ((PRIOR + self.claimed) / (PRIOR + self.offered)).clamp(SHARE_MIN, 1.0)
+        ((PRIOR + self.claimed) / (PRIOR + self.offered)).clamp(SHARE_MIN, SHARE_MAX)
     }
 }
 
@@ -58,6 +58,11 @@ mod tests {
         let frequent = after(rare, 200, 10, 5);
         assert!((0.45..0.51).contains(&frequent.mean()), "{frequent:?}");
         assert!(after(frequent, 200, 100, 0).mean() < 0.001);
+    }
+
+    #[test]
+    fn a_model_that_adds_more_tracks_than_expected_raises_the_share_above_one() {
+        assert!((2.9..=3.0).contains(&after(ClaimedShare::default(), 100, 2, 6).mean()));
     }
 
     #[test]

@@ -132,7 +132,7 @@ impl Pacer {
 
     /// Limits how many bids each node may win for the campaign until the pacer's next step.
     pub(super) fn throttle(&self) -> Throttle {
-        let all = self.throttle_of_all(self.claims.mean(), 0.0);
+        let all = self.throttle_of_all(0.0);
         let uses = self.uses_of_credit();
         Throttle { credit: all.credit / uses, credit_per_ms: all.credit_per_ms / uses, ..all }
     }
@@ -147,7 +147,7 @@ impl Pacer {
     /// A node may win one bid with any credit, however small its part is. Without this limit, a small budget could
     /// therefore run ahead by one play for each node.
     pub fn token_throttle(&self) -> Throttle {
-        if self.nodes > 1 { self.throttle_of_all(1.0, SPARE_TOKENS) } else { Throttle::OPEN }
+        if self.nodes > 1 { self.throttle_of_all(SPARE_TOKENS) } else { Throttle::OPEN }
     }
 
     /// Whether the throttle's lead has a whole play for each of these nodes. Otherwise only the leader can keep the
@@ -156,14 +156,11 @@ impl Pacer {
         self.plans().all(|plan| LEAD * self.plays(plan.settings.goal.amount() as f64) >= nodes as f64)
     }
 
-    /// Limits the wins of all nodes together, if this share of them takes a token. The `spare` wins do not count after a
-    /// surge.
-    fn throttle_of_all(&self, claimed_share: f64, spare: f32) -> Throttle {
+    /// Limits the wins of all nodes together. The `spare` wins do not count after a surge.
+    fn throttle_of_all(&self, spare: f32) -> Throttle {
         let with_spare = |throttle: Throttle| Throttle { credit: throttle.credit + spare, ..throttle };
         let stricter = |one: Throttle, other: Throttle| if other.credit < one.credit { other } else { one };
-        let throttles = self
-            .plans()
-            .flat_map(|plan| [with_spare(plan.throttle(claimed_share)), plan.surge_throttle(claimed_share)]);
+        let throttles = self.plans().flat_map(|plan| [with_spare(plan.throttle()), plan.surge_throttle()]);
         throttles.fold(Throttle::OPEN, stricter)
     }
 
@@ -289,7 +286,7 @@ impl Plan<'_> {
     }
 
     /// Limits the wins of all nodes together, so that the expected plays stay within [`LEAD`] of the course.
-    fn throttle(&self, claimed_share: f64) -> Throttle {
+    fn throttle(&self) -> Throttle {
         let at_ms = self.pacer.last.now_ms.max(self.settings.plan_starts_ms());
         let ahead_ms = self.pacer.traffic.batches().map_or(0, |batches| batches.longest_ms as u64);
         let Course { plays, due, done } = self.course(at_ms + ahead_ms);
@@ -299,7 +296,7 @@ impl Plan<'_> {
         if allowed >= plays || plays <= 1.0 {
             return Throttle::OPEN;
         }
-        let plays_per_win = self.pacer.share.mean() * claimed_share;
+        let plays_per_win = self.pacer.share.mean();
         let shape = self.pacer.traffic.shape();
         let rest = shape.mass(at_ms, self.horizon_ms(at_ms)).max(1.0);
         let plays_per_ms = (plays - due) * shape.weight(hour_of_week(at_ms)) / rest;
@@ -311,7 +308,7 @@ impl Plan<'_> {
     /// billable share, so this limit relies on neither. It also ignores the earlier horizon.
     ///
     /// With steady traffic it would only do harm. It lowered the value ratio of small budgets from 0.71 to 0.66.
-    fn surge_throttle(&self, claimed_share: f64) -> Throttle {
+    fn surge_throttle(&self) -> Throttle {
         let pacer = self.pacer;
         let settings = Settings { daily_cap_micros: 0, ..self.settings };
         let plays = pacer.plays(settings.goal.amount() as f64);
@@ -333,12 +330,10 @@ impl Plan<'_> {
         let by_chance = SURGE_DEVIATIONS * (undecided * share * (1.0 - share)).sqrt();
         let billing = (pacer.plays(self.holds.expected_micros(share)) + by_chance).min(undecided);
         let room = allowed - pacer.plays(self.settled_micros as f64 + self.holds.silent_micros() as f64) - billing;
-        // Every new placement may bill, and the offer for the last play may be claimed however few others are.
-        let claimed_share = if room < 1.0 { 1.0 } else { claimed_share };
         let plays_per_ms =
             (plays - planned) * shape.weight(hour_of_week(at_ms)) / shape.mass(at_ms, settings.end_ms).max(1.0);
-        let credit = 1.0 + (room - 1.0) / claimed_share;
-        Throttle { at_ms, credit: credit as f32, credit_per_ms: (plays_per_ms / claimed_share) as f32 }
+        // Every new placement may bill.
+        Throttle { at_ms, credit: room as f32, credit_per_ms: plays_per_ms as f32 }
     }
 }
 

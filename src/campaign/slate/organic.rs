@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 
 use andante_machine::mutant;
 
+use super::proposal::Proposal;
+
 const MANY_CANDIDATES: usize = 50;
 /// A track that is this many times as relevant as the next one was put first by a rule, and not by a model.
 const PIN_RATIO: f64 = 20.0;
@@ -13,8 +15,6 @@ const PIN_RATIO: f64 = 20.0;
 pub struct SlateRule {
     /// The number of tracks that the caller will play.
     pub length: usize,
-    /// The lowest relevance in the organic slate, from a caller with rules of its own. It is 0 for other callers.
-    pub cutoff: f64,
     /// Candidates down to this rank are not promoted.
     pub organic_depth: usize,
     /// Whether the first `length` candidates are the slate, in their order.
@@ -29,7 +29,7 @@ pub(super) fn rank(position: u32, value: f64) -> Rank {
     (Reverse((value + 0.0).to_bits()), position)
 }
 
-pub(super) fn value_of((Reverse(bits), _): Rank) -> f64 {
+fn value_of((Reverse(bits), _): Rank) -> f64 {
     f64::from_bits(bits)
 }
 
@@ -43,7 +43,10 @@ pub struct Organic {
     pinned: Vec<u32>,
     /// The last candidate that is within the slate's length or the organic depth by its relevance.
     last: Option<Rank>,
+    /// The last candidate that is within the organic depth.
+    last_in_depth: Option<Rank>,
     candidates: usize,
+    pub(super) proposal: Option<Proposal>,
 }
 
 impl Organic {
@@ -61,18 +64,16 @@ impl Organic {
         let valid = || (0..).zip(relevances).filter(|(_, relevance)| !relevance.is_nan());
         let mut ranks = Vec::with_capacity(relevances.len());
         ranks.extend(valid().map(|(position, relevance)| rank(position, *relevance)));
-        let length = if rule.cutoff > 0.0 {
-            ranks.iter().filter(|rank| value_of(**rank) >= rule.cutoff).count()
-        } else {
-            rule.length.saturating_sub(leading)
-        };
-        let depth = length.max(rule.organic_depth.saturating_sub(leading));
+        let length = rule.length.saturating_sub(leading);
+        let organic_depth = rule.organic_depth.saturating_sub(leading);
+        let depth = length.max(organic_depth);
         if depth < ranks.len() {
             ranks.select_nth_unstable(depth);
             ranks.truncate(depth);
         }
         ranks.sort_unstable();
         let last = ranks.last().copied();
+        let last_in_depth = ranks[..organic_depth.min(ranks.len())].last().copied();
         if rule.is_own {
             let own = valid().take_while(|(position, _)| (*position as usize) < rule.length);
             let unpinned = own.filter(|(position, _)| !pinned.contains(position) || mutant!(PinMoved));
@@ -82,7 +83,7 @@ impl Organic {
         } else {
             ranks.truncate(length);
         }
-        Self { rule, slate: ranks, pinned, last, candidates: relevances.len() }
+        Self { rule, slate: ranks, pinned, last, last_in_depth, candidates: relevances.len(), proposal: None }
     }
 
     /// The rule by which it was ranked.
@@ -125,23 +126,25 @@ impl Organic {
         is_own || self.last.is_some_and(|last| rank(position, relevance) <= last)
     }
 
+    /// Whether the listener hears a candidate without promotion, however the ranker builds its slate. A ranker's own model
+    /// may leave out even the most relevant candidate, so a rank within the slate's length does not count here.
+    #[inline]
+    pub fn plays_anyway(&self, position: u32, relevance: f64) -> bool {
+        if self.rule.is_own && (position as usize) < self.rule.length {
+            return !mutant!(OwnTrackBills);
+        }
+        !relevance.is_nan() && self.last_in_depth.is_some_and(|last| rank(position, relevance) <= last)
+    }
+
     /// The lowest relevance in the slate. No candidate has a lower cutoff.
     pub fn cutoff(&self) -> f64 {
-        if self.unnamed() > 0 { self.rule.cutoff } else { self.slate.last().copied().map_or(0.0, value_of) }
+        self.slate.last().copied().map_or(0.0, value_of)
     }
 
-    /// The tracks of the caller's slate that are not among the candidates. They count as having the cutoff's relevance.
-    pub(super) fn unnamed(&self) -> usize {
-        if self.rule.cutoff > 0.0 { self.unpinned_length().saturating_sub(self.slate.len()) } else { 0 }
-    }
-
-    /// The summed relevance of the slate. If more candidates reach the caller's cutoff than it plays, their mean counts.
+    /// The summed relevance of the slate.
     pub(super) fn relevance(&self) -> f64 {
         let from = if self.rule.is_own { 0 } else { counted_from(self.slate.len(), |at| value_of(self.slate[at])) };
-        let counted = &self.slate[from..];
-        let named: f64 = counted.iter().copied().map(value_of).sum();
-        named * (self.unpinned_length().saturating_sub(from) as f64 / counted.len().max(1) as f64).min(1.0)
-            + self.unnamed() as f64 * self.rule.cutoff
+        self.slate[from..].iter().copied().map(value_of).sum()
     }
 }
 

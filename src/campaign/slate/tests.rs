@@ -1,12 +1,17 @@
 use proptest::prelude::*;
 
-use super::*;
-use crate::merge::chance;
+use super::{organic::rank, *};
+use crate::merge::{Bid, chance};
 
 const RELEVANCES: [f64; 7] = [1.0, 0.9, 0.8, 0.7, 0.6, 0.5, f64::NAN];
 
 fn bid(candidate: u32, score: f64) -> Bid {
     Bid { candidate, entry: 0, campaign: candidate.into(), score, price_micros: 5, chance: 0 }
+}
+
+/// The slate of a contest among [`RELEVANCES`] in which all winners are played.
+fn arranged(length: usize, contest: &Contest) -> Vec<u32> {
+    of_length(length).arrange(contest, &RELEVANCES, &contest.winners)
 }
 
 fn of_length(length: usize) -> Organic {
@@ -23,7 +28,7 @@ fn a_boosted_candidate_displaces_the_least_relevant_track_that_is_not_protected(
         (&[], 0, [0, 1, 2], 0.0),
     ] {
         let contest = of_length(3).contest(&RELEVANCES, &bids, room, |position| protected.contains(&position));
-        assert_eq!(contest.slate(&RELEVANCES, &contest.winners), slate, "{protected:?}");
+        assert_eq!(arranged(3, &contest), slate, "{protected:?}");
         assert!((contest.cost(&RELEVANCES, &contest.winners) - cost / 2.7).abs() < 1e-9, "{protected:?}");
     }
 }
@@ -40,7 +45,7 @@ fn protection_spares_only_the_tracks_that_are_in_the_way_of_a_bid() {
         let contest = of_length(3).contest(&RELEVANCES, bids, 9, |position| protected.contains(&position));
         let displacement = Displacement { tracks, displaced, displaced_by_paid: displaced };
         assert_eq!((contest.contested(), contest.displacement(&contest.winners)), (contested, displacement), "{case}");
-        assert_eq!((contest.outranked(), contest.keeps_out()), (displaced as usize, contested > displaced as usize));
+        assert_eq!((contest.winners.len(), contest.keeps_out()), (displaced as usize, contested > displaced as usize));
     }
 }
 
@@ -61,22 +66,37 @@ fn the_highest_price_gets_a_shared_track_only_if_its_own_boost_is_enough() {
 }
 
 #[test]
-fn the_cutoff_and_the_depth_decide_what_is_organic() {
-    for (length, cutoff, organic_depth, organic, lowest) in
-        [(2, 0.0, 0, 2, 0.9), (2, 0.7, 0, 4, 0.7), (2, 0.0, 5, 5, 0.9), (9, 0.0, 0, 6, 0.5), (3, 0.95, 0, 1, 0.95)]
-    {
-        let found = Organic::new(SlateRule { length, cutoff, organic_depth, is_own: false }, &RELEVANCES);
+fn the_length_and_the_depth_decide_what_is_organic() {
+    for (length, organic_depth, organic, lowest) in [(2, 0, 2, 0.9), (2, 5, 5, 0.9), (9, 0, 6, 0.5)] {
+        let found = Organic::new(SlateRule { length, organic_depth, is_own: false }, &RELEVANCES);
         let count = (0..).zip(RELEVANCES).filter(|(position, relevance)| found.contains(*position, *relevance)).count();
-        assert_eq!((count, found.cutoff()), (organic, lowest), "{length} {cutoff} {organic_depth}");
+        assert_eq!((count, found.cutoff()), (organic, lowest), "{length} {organic_depth}");
     }
 }
 
 #[test]
-fn a_caller_may_send_its_cutoff_without_the_tracks_of_its_slate() {
-    let organic = Organic::new(SlateRule { length: 2, cutoff: 1.2, organic_depth: 0, is_own: false }, &RELEVANCES);
-    let contest = organic.contest(&RELEVANCES, &[bid(0, 0.5), bid(1, 0.5), bid(2, 0.6)], 9, |_| true);
-    assert_eq!(contest.winners, [bid(0, 0.5), bid(1, 0.5)]);
-    assert!((contest.cost(&RELEVANCES, &contest.winners) - 0.5 / 2.4).abs() < 1e-9);
+fn a_proposal_keeps_only_the_swaps_that_get_a_token_and_what_came_with_them() {
+    // The own slate has the tracks 0 to 2. The tracks 3 and 4 have campaigns, and 5 has none.
+    for (case, proposal, bidders, protected, pinned, slate, lost) in [
+        ("a boost that beats nothing by itself", [4, 0, 2], &[4][..], &[][..], &[][..], [4, 0, 2], 0.3),
+        ("no token", [4, 2, 0], &[], &[], &[], [0, 1, 2], 0.0),
+        ("one token of two", [3, 0, 4], &[4], &[], &[], [1, 0, 4], 0.2),
+        ("a protected track", [4, 0, 2], &[4], &[1], &[], [0, 1, 2], 0.0),
+        ("a dropped pin", [3, 4, 1], &[3, 4], &[], &[0], [0, 3, 1], 0.1),
+        ("a moved pin", [3, 1, 0], &[3], &[], &[0], [0, 3, 1], 0.1),
+        ("a change for variety", [0, 5, 3], &[3], &[], &[], [0, 5, 3], 0.5),
+        ("that change without a token", [0, 5, 3], &[], &[], &[], [0, 1, 2], 0.0),
+        ("that change against a protected track", [0, 5, 3], &[3], &[1], &[], [0, 1, 3], 0.1),
+    ] {
+        let rule = SlateRule { length: 3, organic_depth: 0, is_own: true };
+        let mut organic = Organic::with_pins(rule, &RELEVANCES, pinned.to_vec());
+        organic.propose(proposal.to_vec(), &RELEVANCES, |position| position != 5);
+        let bids: Vec<Bid> = bidders.iter().map(|position| bid(*position, 0.01)).collect();
+        let contest = organic.contest(&RELEVANCES, &bids, 9, |position| protected.contains(&position));
+        assert_eq!(organic.arrange(&contest, &RELEVANCES, &contest.winners), slate, "{case}");
+        let whole = if pinned.is_empty() { 2.7 } else { 1.7 };
+        assert!((contest.cost(&RELEVANCES, &contest.winners) * whole - lost).abs() < 1e-9, "{case}");
+    }
 }
 
 #[test]
@@ -94,7 +114,7 @@ fn opt_ins_take_only_what_paid_winners_leave() {
         let mut contest = of_length(4).contest(&RELEVANCES, paid.as_slice(), room, |_| false);
         contest.admit_opt_ins(&RELEVANCES, &opt_ins, room, |position| spared.contains(&position));
         let played = &contest.winners;
-        assert_eq!(contest.slate(&RELEVANCES, played), slate, "{case}");
+        assert_eq!(arranged(4, &contest), slate, "{case}");
         let found = [contest.cost(&RELEVANCES, played), contest.opt_in_cost(&RELEVANCES, played)];
         assert!(found.iter().zip(costs).all(|(found, cost)| (found - cost / 3.4).abs() < 1e-9), "{case}: {found:?}");
         assert!(played.iter().all(|bid| contest.is_opt_in(bid.candidate) == (bid.campaign == 9)), "{case}");
@@ -145,7 +165,7 @@ fn in_ten_thousand_own_slates_only_the_least_relevant_unpinned_tracks_give_way()
         let relevances: Vec<f64> = (0..length + below(30)).map(|_| f64::from(10 + below(30))).collect();
         let [pinned, protected] = [0; 2].map(|_| Vec::from_iter((0..length).filter(|_| below(5) == 0)));
         let organic_depth = below(15) as usize;
-        let rule = SlateRule { length: length as usize, cutoff: 0.0, organic_depth, is_own: true };
+        let rule = SlateRule { length: length as usize, organic_depth, is_own: true };
         let organic = Organic::with_pins(rule, &relevances, pinned.clone());
         let relevance = |position: u32| relevances[position as usize];
         let outside =
@@ -182,6 +202,46 @@ fn in_ten_thousand_own_slates_only_the_least_relevant_unpinned_tracks_give_way()
 }
 
 proptest! {
+    #[test]
+    fn any_proposal_gives_a_whole_slate_that_keeps_pins_and_protection_and_pays_only_for_added_tracks(
+        (candidates, shuffled) in prop::collection::vec(candidate(), 1..20).prop_flat_map(|candidates| {
+            let positions = Vec::from_iter(0..candidates.len() as u32);
+            (Just(candidates), Just(positions).prop_shuffle())
+        }),
+        (length, room, pins) in (1..10usize, 0..10usize, any::<[u16; 2]>()),
+    ) {
+        let length = length.min(candidates.len());
+        let relevances: Vec<f64> = candidates.iter().map(|(relevance, ..)| f64::from(*relevance)).collect();
+        let pinned = Vec::from_iter((0..length as u32).filter(|position| (pins[0] & pins[1]) >> position & 1 == 1));
+        let proposal = &shuffled[..length];
+        let mut organic = Organic::with_pins(SlateRule { length, organic_depth: 0, is_own: true }, &relevances, pinned.clone());
+        let has_campaign = |position: u32| candidates[position as usize].2 != [None; 2];
+        organic.propose(proposal.to_vec(), &relevances, has_campaign);
+        let [paid, opt_ins]: [Vec<Bid>; 2] = [0, 1].map(|kind| {
+            let added = proposal.iter().filter(|position| **position as usize >= length);
+            added.filter_map(|position| Some(bid(*position, candidates[*position as usize].2[kind]?))).collect()
+        });
+        let mut contest = organic.contest(&relevances, &paid, room, |position| candidates[position as usize].1[0]);
+        contest.admit_opt_ins(&relevances, &opt_ins, room, |position| candidates[position as usize].1[1]);
+
+        let slate = organic.arrange(&contest, &relevances, &contest.winners);
+        prop_assert_eq!(std::collections::BTreeSet::from_iter(&slate).len(), length);
+        prop_assert!(pinned.iter().all(|position| slate[*position as usize] == *position));
+        for position in 0..candidates.len() as u32 {
+            let is_played = slate.contains(&position);
+            if (position as usize) < length {
+                prop_assert!(is_played || !(proposal.contains(&position) || candidates[position as usize].1[0]));
+            } else if has_campaign(position) {
+                prop_assert_eq!(is_played, contest.winner(position).is_some());
+            } else {
+                prop_assert!(!is_played || proposal.contains(&position) && !contest.winners.is_empty());
+            }
+        }
+        let sum = |positions: &[u32]| positions.iter().filter(|at| !pinned.contains(at)).map(|at| relevances[*at as usize]).sum::<f64>();
+        let whole = sum(&Vec::from_iter(0..length as u32));
+        prop_assert!((contest.cost(&relevances, &contest.winners) * whole - (whole - sum(&slate)).max(0.0)).abs() < 1e-9);
+    }
+
     #[test]
     fn a_common_factor_of_all_relevances_changes_no_slate_and_no_cost(
         candidates in prop::collection::vec((-6.0..6.0f64, prop::option::of(0.001..50.0f64)), 1..30),
@@ -223,21 +283,27 @@ proptest! {
         prop_assert!((0..relevances.len() as u32).all(|position| both.cutoff(position) == alone.cutoff(position)));
         let paid_cost = both.cost(&relevances, &both.winners) - both.opt_in_cost(&relevances, &both.winners);
         prop_assert!((paid_cost - alone.cost(&relevances, &alone.winners)).abs() < 1e-9);
-        let with_opt_ins = both.slate(&relevances, &both.winners);
-        for position in alone.slate(&relevances, &alone.winners) {
+        let with_opt_ins = organic.arrange(&both, &relevances, &both.winners);
+        for position in organic.arrange(&alone, &relevances, &alone.winners) {
             let may_go = is_organic(position) && candidates[position as usize].1 == [false; 2];
             prop_assert!(may_go || with_opt_ins.contains(&position));
         }
 
-        for contest in [alone, both] {
-            let mut slate = contest.slate(&relevances, &contest.winners);
+        for (contest, has_opt_ins) in [(alone, false), (both, true)] {
+            let mut slate = organic.arrange(&contest, &relevances, &contest.winners);
             prop_assert!(contest.winners.len() <= room && slate.len() == length.min(relevances.len()));
             prop_assert!((0.0..1.0).contains(&contest.cost(&relevances, &contest.winners)));
             let mut places = organic.slate().zip(&slate);
             prop_assert!(places.all(|((track, _), played)| track == *played || !slate.contains(&track)), "no track moves");
             let mut values = relevances.clone();
-            let protected = contest.protections(&contest.winners).into_iter().map(|kept| (kept.candidate, kept.score));
-            for (position, score) in contest.winners.iter().map(|bid| (bid.candidate, bid.score)).chain(protected) {
+            for (position, _) in organic.slate() {
+                let [is_protected, is_spared] = candidates[position as usize].1;
+                let is_displaced_by_paid = contest.displaced_by_paid().any(|displaced| displaced == position);
+                if is_protected || has_opt_ins && is_spared && !is_displaced_by_paid {
+                    values[position as usize] = f64::INFINITY;
+                }
+            }
+            for (position, score) in contest.winners.iter().map(|bid| (bid.candidate, bid.score)) {
                 prop_assert!(slate.contains(&position));
                 values[position as usize] *= 1.0 + score;
             }

@@ -27,7 +27,7 @@ pub const BARRED: &str = "Promote other tracks, or ask the operator to correct t
 pub const HEARD_ANYWAY: &str = "Promote tracks that listeners hear less often, or lower the budget.";
 /// The advice for a campaign whose impressions are not reported.
 pub const NO_IMPRESSIONS: &str =
-    "Have the ranker report impressions or send last reports, and claim only what it will show.";
+    "Have the ranker report impressions or send last reports, and request only the slates that it will show.";
 
 /// The advice for a finished campaign whose daily cap has left a part of its budget unspent.
 pub const CAP_WAS_TOO_LOW: &str = "Choose a higher daily cap or a longer flight.";
@@ -50,7 +50,7 @@ pub fn of_opt_in(condition: DeliveryCondition) -> Option<&'static str> {
         Price => "Nothing needs to change, because those campaigns promote the tracks.",
         TrackQuality | WithinReach => "Opt in other tracks, which listeners like and do not hear anyway.",
         PromotedShare => "Ask the operator about the cluster's limits on promoted tracks.",
-        OffersClaimed => "Check that the ranker calls Claim.",
+        OffersClaimed => "Check that the ranker's model uses the scores.",
         _ => return None,
     })
 }
@@ -199,13 +199,13 @@ pub fn of(condition: DeliveryCondition) -> Advice {
         OffersClaimed => (
             "Other tracks usually win the places for which its tracks compete.",
             "Raise the boost cap, choose tracks that fit more listeners, or set a later last day.",
-            "Raise the boost cap, or promote tracks that fit more listeners. Check that the ranker calls Claim.",
+            "Raise the boost cap, or promote tracks that fit more listeners. Check that the ranker's model uses the scores.",
         ),
         PlacementsBill => (
             "Few of its promoted plays last long enough to count.",
             "Choose other tracks. If that does not help, tell the music service.",
-            "Check the minimum stream length and that `stream_ms` is in milliseconds. Have the ranker claim only what it \
-                 will play.",
+            "Check the minimum stream length and that `stream_ms` is in milliseconds. Have the ranker request only the \
+                 slates that it will play.",
         ),
         EnoughTraffic => (
             "Its tracks come up for too few listeners to deliver the whole budget.",

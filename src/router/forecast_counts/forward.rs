@@ -37,7 +37,7 @@ impl Unsent {
     }
 
     pub(super) fn add(&mut self, request: &Request, weight: f32, requests: u64) {
-        let SlateRule { length, cutoff, organic_depth, is_own } = request.organic.rule();
+        let SlateRule { length, organic_depth, is_own } = request.organic.rule();
         self.candidates += 1 + request.tracks.len() + request.skipped.len();
         self.samples.push(SampledRequest {
             weight,
@@ -52,7 +52,7 @@ impl Unsent {
             relevances: request.relevances.to_vec(),
             typical_relevance: request.typical_relevance,
             slate_length: length as u32,
-            slate_cutoff: cutoff,
+
             organic_depth: organic_depth as u32,
             skipped: request.skipped.to_vec(),
             room: request.room as u32,
@@ -77,7 +77,7 @@ impl Counters {
         for sample in samples.iter().filter(is_whole).filter(|sample| sample.has_offers && sample.slate_length > 0) {
             let length = sample.slate_length as usize;
             let organic_depth = sample.organic_depth as usize;
-            let rule = SlateRule { length, cutoff: sample.slate_cutoff, organic_depth, is_own: sample.own_slate };
+            let rule = SlateRule { length, organic_depth, is_own: sample.own_slate };
             let organic = Organic::with_pins(rule, &sample.relevances, sample.pinned.clone());
             let request = Request {
                 now_ms: self.clock.now_ms(),

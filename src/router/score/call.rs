@@ -1,4 +1,4 @@
-//! A score request in the form that the router reads.
+//! A request for a slate in the form that the router reads.
 //!
 //! The generated decoder allocates a string for each track, which takes a third of the time of a large request. This
 //! file leaves the track ids in the message's buffer instead. It knows only their usual encoding, and leaves any other
@@ -17,13 +17,11 @@ use super::{
 };
 use crate::tokens::ClaimOptions;
 
-/// The fields of `ScoreRequest` and `BuildSlateRequest` that hold candidates.
+/// The fields of `BuildSlateRequest` that hold candidates, and its history.
 const CANDIDATES: u8 = key(5, DELIMITED);
 const TRACK_IDS: u8 = key(10, DELIMITED);
 const RELEVANCES: u8 = key(11, DELIMITED);
-/// The history in each of the two requests.
-const SLATE_HISTORY: [u8; 2] = long_key(17, DELIMITED);
-const SCORE_HISTORY: [u8; 2] = long_key(22, DELIMITED);
+const HISTORY: [u8; 2] = long_key(17, DELIMITED);
 /// The fields of `Candidate`.
 const TRACK_ID: u8 = key(1, DELIMITED);
 const RELEVANCE: u8 = key(2, DOUBLE);
@@ -31,11 +29,11 @@ const RELEVANCE: u8 = key(2, DOUBLE);
 /// Few candidates take fewer bytes than this on the wire.
 const CANDIDATE_BYTES: usize = 20;
 
-/// A score request whose candidates are in flat lists. It is not validated yet.
+/// A request for a slate whose candidates are in flat lists. It is not validated yet.
 #[derive(Debug, Default)]
-pub struct ScoreCall {
+pub struct SlateCall {
     /// All fields except `candidates`, `track_ids`, `relevances` and `history`, which are empty here.
-    pub fields: v1::ScoreRequest,
+    pub fields: v1::BuildSlateRequest,
     /// A buffer with the track ids of both forms.
     buffer: Bytes,
     /// Where each candidate's id lies in that buffer.
@@ -50,51 +48,12 @@ pub struct ScoreCall {
     pub history: Option<GivenHistory>,
 }
 
-/// A request for a finished slate. It is not validated yet.
-#[derive(Debug)]
-pub struct SlateCall {
-    /// The fields that it shares with a score request.
-    pub score: ScoreCall,
-    /// The share of listeners who are held out.
-    pub hold_out_share: f64,
-    /// Selects those listeners.
-    pub hold_out_salt: String,
-    /// Whether the listener is held out, if the caller decides that itself.
-    pub hold_out: Option<bool>,
-    /// Whether the first candidates are the caller's slate.
-    pub own_slate: bool,
-    /// The tracks of that slate that must stay.
-    pub pinned_track_ids: Vec<String>,
-}
-
 impl SlateCall {
-    /// Decodes a `BuildSlateRequest`.
-    pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
-        if let Some((lists, fields)) = ScoreCall::decode_lists::<v1::BuildSlateRequest>(&message, SLATE_HISTORY) {
-            let call = Self::new(fields, |fields| ScoreCall { fields, buffer: message.clone(), ..lists });
-            if call.score.has_flat_lists_only() {
-                return Ok(call);
-            }
-        }
-        Ok(v1::BuildSlateRequest::decode(message)?.into())
-    }
-
-    fn new(mut request: v1::BuildSlateRequest, score: impl FnOnce(v1::ScoreRequest) -> ScoreCall) -> Self {
-        Self {
-            hold_out_share: request.hold_out_share,
-            hold_out_salt: std::mem::take(&mut request.hold_out_salt),
-            hold_out: request.hold_out,
-            own_slate: request.own_slate,
-            pinned_track_ids: std::mem::take(&mut request.pinned_track_ids),
-            score: score(request.into_score_request()),
-        }
-    }
-
     /// How the winners are claimed.
     pub(super) fn claim_options(&self) -> ClaimOptions {
-        let Self { hold_out_share, ref hold_out_salt, .. } = *self;
-        let is_selected = || hold_out::contains(hold_out_share, hold_out_salt, &self.score.fields.listener_id);
-        let hold_out = self.hold_out.unwrap_or_else(is_selected);
+        let v1::BuildSlateRequest { hold_out_share, ref hold_out_salt, .. } = self.fields;
+        let is_selected = || hold_out::contains(hold_out_share, hold_out_salt, &self.fields.listener_id);
+        let hold_out = self.fields.hold_out.unwrap_or_else(is_selected);
         ClaimOptions {
             hold_out,
             measures_lift: hold_out || hold_out_share > 0.0,
@@ -105,41 +64,30 @@ impl SlateCall {
 
     /// The positions of the pinned tracks that are in the caller's slate.
     pub(super) fn pinned_positions(&self) -> impl Iterator<Item = usize> {
-        let slate = || self.score.tracks.iter().take(self.score.fields.slate_length as usize);
-        self.pinned_track_ids.iter().map(track_key).filter_map(move |pinned| slate().position(|track| *track == pinned))
+        let slate = || self.tracks.iter().take(self.fields.slate_length as usize);
+        self.fields
+            .pinned_track_ids
+            .iter()
+            .map(track_key)
+            .filter_map(move |pinned| slate().position(|track| *track == pinned))
     }
-}
 
-impl From<v1::BuildSlateRequest> for SlateCall {
-    fn from(request: v1::BuildSlateRequest) -> Self {
-        Self::new(request, |request| ScoreCall::from(&request))
-    }
-}
-
-impl ScoreCall {
-    /// Decodes a `ScoreRequest`.
+    /// Decodes a `BuildSlateRequest`.
     pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
         match Self::decode_usual(&message) {
             Some(call) => Ok(Self { buffer: message, ..call }),
-            None => Ok(Self::from(&v1::ScoreRequest::decode(&*message)?)),
+            None => Ok(v1::BuildSlateRequest::decode(&*message)?.into()),
         }
-    }
-
-    /// Fills in everything but the buffer. Returns `None` if the message is invalid or its encoding is unusual.
-    fn decode_usual(message: &[u8]) -> Option<Self> {
-        let (lists, fields) = Self::decode_lists(message, SCORE_HISTORY)?;
-        Some(Self { fields, ..lists }).filter(Self::has_flat_lists_only)
     }
 
     /// A candidate or a history in an unusual encoding goes to the generated decoder, and is then missing from the flat lists.
     fn has_flat_lists_only(&self) -> bool {
-        let v1::ScoreRequest { candidates, track_ids, relevances, history, .. } = &self.fields;
+        let v1::BuildSlateRequest { candidates, track_ids, relevances, history, .. } = &self.fields;
         candidates.is_empty() && track_ids.is_empty() && relevances.is_empty() && history.is_none()
     }
 
-    /// Fills in the flat lists, and returns them beside the other fields of the message.
-    fn decode_lists<Fields: Message + Default>(message: &[u8], history_key: [u8; 2]) -> Option<(Self, Fields)> {
-        let mut fields = Fields::default();
+    /// Fills in everything but the buffer. Returns `None` if the message is invalid or its encoding is unusual.
+    fn decode_usual(message: &[u8]) -> Option<Self> {
         let expected = message.len() / CANDIDATE_BYTES;
         let mut call = Self {
             ids: Vec::with_capacity(expected),
@@ -171,12 +119,12 @@ impl ScoreCall {
                     call.relevances.extend(doubles.iter().copied().map(f64::from_le_bytes));
                     continue;
                 }
-                _ if field.starts_with(&history_key) && call.history.is_none() => {
+                _ if field.starts_with(&HISTORY) && call.history.is_none() => {
                     call.history = Some(GivenHistory::decode_usual(value)?);
                     continue;
                 }
                 _ => {
-                    fields.merge(&field[..field.len() - rest.len()]).ok()?;
+                    call.fields.merge(&field[..field.len() - rest.len()]).ok()?;
                     continue;
                 }
             };
@@ -185,7 +133,7 @@ impl ScoreCall {
             }
             call.add_track(id.as_ptr().addr() - message.as_ptr().addr(), id);
         }
-        Some((call, fields))
+        call.has_flat_lists_only().then_some(call)
     }
 
     /// Adds a track whose id begins at this position of the buffer.
@@ -214,34 +162,16 @@ fn candidate(message: &[u8]) -> Option<(&[u8], f64)> {
     Some((id, f64::from_le_bytes(double)))
 }
 
-impl From<&v1::ScoreRequest> for ScoreCall {
-    fn from(request: &v1::ScoreRequest) -> Self {
-        let v1::ScoreRequest {
-            candidates, track_ids, relevances, request_id, listener_id, surface, market, model, ..
-        } = request;
-        let [request_id, listener_id, surface, market, model] =
-            [request_id, listener_id, surface, market, model].map(String::clone);
-        let mut call = Self {
-            fields: v1::ScoreRequest {
-                request_id,
-                listener_id,
-                surface,
-                market,
-                model,
-                candidates: Vec::new(),
-                track_ids: Vec::new(),
-                relevances: Vec::new(),
-                skipped_track_ids: request.skipped_track_ids.clone(),
-                history: None,
-                ..*request
-            },
-            relevances: candidates.iter().map(|each| each.relevance).chain(relevances.iter().copied()).collect(),
-            messages: candidates.len(),
-            history: request.history.as_ref().map(GivenHistory::from),
-            ..Self::default()
-        };
+impl From<v1::BuildSlateRequest> for SlateCall {
+    fn from(mut request: v1::BuildSlateRequest) -> Self {
+        let candidates = std::mem::take(&mut request.candidates);
+        let track_ids = std::mem::take(&mut request.track_ids);
+        let mut relevances: Vec<f64> = candidates.iter().map(|each| each.relevance).collect();
+        relevances.append(&mut request.relevances);
+        let history = request.history.take().as_ref().map(GivenHistory::from);
+        let mut call = Self { fields: request, relevances, messages: candidates.len(), history, ..Self::default() };
         let mut buffer = Vec::new();
-        for id in candidates.iter().map(|each| &each.track_id).chain(track_ids) {
+        for id in candidates.iter().map(|each| &each.track_id).chain(&track_ids) {
             call.add_track(buffer.len(), id.as_bytes());
             buffer.extend_from_slice(id.as_bytes());
         }
@@ -256,7 +186,7 @@ mod tests {
     use super::*;
 
     /// Everything that the router reads. Validation refuses a mix of both forms, so its order does not matter.
-    fn content(call: &ScoreCall) -> (Vec<u8>, Vec<&str>, Vec<u64>, usize, Option<&GivenHistory>) {
+    fn content(call: &SlateCall) -> (Vec<u8>, Vec<&str>, Vec<u64>, usize, Option<&GivenHistory>) {
         let mut ids: Vec<&str> = (0..call.ids.len()).map(|position| call.track_id(position)).collect();
         assert!(ids.iter().map(track_key).eq(call.tracks.iter().copied()));
         let mut relevances: Vec<u64> = call.relevances.iter().map(|relevance| (relevance + 0.0).to_bits()).collect();
@@ -267,34 +197,34 @@ mod tests {
         (call.fields.encode_to_vec(), ids, relevances, call.messages, call.history.as_ref())
     }
 
-    fn request() -> impl Strategy<Value = v1::ScoreRequest> {
+    fn request() -> impl Strategy<Value = v1::BuildSlateRequest> {
         let text = || prop::collection::vec(any::<char>(), 1..70).prop_map(String::from_iter);
         let candidates = prop::collection::vec((text(), prop_oneof![Just(0.0), -1.0..1e7f64]), 0..20);
         let history = prop::option::of(prop::collection::vec(any::<(u16, u64)>(), 0..20));
         (text(), candidates, history, any::<(bool, u64, bool)>()).prop_map(
-            |(model, candidates, history, (is_packed, number, offers))| {
+            |(model, candidates, history, (is_packed, number, own_slate))| {
                 let history = history.map(|entries| {
                     let (campaigns, times_ms) = entries.into_iter().map(|(name, ms)| (name.to_string(), ms)).unzip();
                     v1::PromotionHistory { campaigns, times_ms, keeps_measured: number % 2 == 0 }
                 });
                 let slate_length = number as u32;
-                let cutoff = (number % 3) as f64;
-                let skipped_track_ids = vec![model.clone(); usize::from(offers)];
-                let request = v1::ScoreRequest {
+                let hold_out_share = (number % 3) as f64;
+                let skipped_track_ids = vec![model.clone(); usize::from(own_slate)];
+                let request = v1::BuildSlateRequest {
                     model,
-                    offers,
+                    own_slate,
                     slate_length,
-                    cutoff,
+                    hold_out_share,
                     skipped_track_ids,
                     history,
                     ..Default::default()
                 };
                 if is_packed {
                     let (track_ids, relevances) = candidates.into_iter().unzip();
-                    return v1::ScoreRequest { track_ids, relevances, ..request };
+                    return v1::BuildSlateRequest { track_ids, relevances, ..request };
                 }
                 let message = |(track_id, relevance)| v1::Candidate { track_id, relevance };
-                v1::ScoreRequest { candidates: candidates.into_iter().map(message).collect(), ..request }
+                v1::BuildSlateRequest { candidates: candidates.into_iter().map(message).collect(), ..request }
             },
         )
     }
@@ -302,13 +232,13 @@ mod tests {
     #[test]
     fn a_character_that_is_split_between_two_ids_is_refused() {
         let [first, second] = *"ä".as_bytes() else { unreachable!("it has two bytes") };
-        assert!(ScoreCall::decode(vec![TRACK_IDS, 1, first, TRACK_IDS, 1, second].into()).is_err());
+        assert!(SlateCall::decode(vec![TRACK_IDS, 1, first, TRACK_IDS, 1, second].into()).is_err());
     }
 
     #[test]
     fn relevances_that_are_not_packed_are_read_too() {
         let bytes = [&[TRACK_IDS, 1, b'a', key(11, DOUBLE)][..], &0.5f64.to_le_bytes()].concat();
-        let call = ScoreCall::decode(bytes.into()).unwrap();
+        let call = SlateCall::decode(bytes.into()).unwrap();
         assert_eq!((call.track_id(0), &call.relevances[..]), ("a", &[0.5][..]));
     }
 
@@ -316,18 +246,12 @@ mod tests {
         #[test]
         fn the_usual_encoding_needs_no_generated_decoder(request in request()) {
             let buffer = Bytes::from(request.encode_to_vec());
-            let decoded = ScoreCall::decode_usual(&buffer).unwrap();
-            let decoded = ScoreCall { buffer, ..decoded };
-            let expected = ScoreCall::from(&request);
+            let decoded = SlateCall::decode_usual(&buffer).unwrap();
+            let decoded = SlateCall { buffer, ..decoded };
+            let expected = SlateCall::from(request);
             prop_assert_eq!(content(&decoded), content(&expected));
         }
 
-        #[test]
-        fn a_request_for_a_slate_has_its_history_in_another_field(request in request()) {
-            let request = v1::BuildSlateRequest::like(request);
-            let (lists, _) = ScoreCall::decode_lists::<v1::BuildSlateRequest>(&request.encode_to_vec(), SLATE_HISTORY).unwrap();
-            prop_assert_eq!(lists.history, request.history.as_ref().map(GivenHistory::from));
-        }
 
         #[test]
         fn changed_bytes_give_the_same_result_as_the_generated_decoder(
@@ -338,8 +262,8 @@ mod tests {
             let mut bytes: Vec<u8> = requests.iter().flat_map(|request| request.encode_to_vec()).collect();
             changes.into_iter().for_each(|(at, byte)| *at.get_mut(&mut bytes) = byte);
             bytes.truncate(bytes.len() - cut);
-            let expected = v1::ScoreRequest::decode(&*bytes).map(|request| ScoreCall::from(&request));
-            let decoded = ScoreCall::decode(bytes.into());
+            let expected = v1::BuildSlateRequest::decode(&*bytes).map(SlateCall::from);
+            let decoded = SlateCall::decode(bytes.into());
             prop_assert_eq!(decoded.as_ref().map(content), expected.as_ref().map(content));
         }
     }

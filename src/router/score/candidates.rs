@@ -6,11 +6,11 @@
 use andante_api::CANDIDATES_MAX;
 use andante_campaign::limits::RELEVANCE_MAX;
 
-use super::call::ScoreCall;
+use super::call::SlateCall;
 
 /// The candidates of a valid request, in its order.
 pub(super) struct Candidates<'a> {
-    call: &'a ScoreCall,
+    call: &'a SlateCall,
     /// The hash of each track.
     pub(super) tracks: &'a [u64],
     /// The relevance of each track. It is NaN for a repeat, and where the caller's value is out of range.
@@ -24,7 +24,7 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
-    pub(super) fn of(call: &'a ScoreCall) -> Self {
+    pub(super) fn of(call: &'a SlateCall) -> Self {
         let usable = |relevance: f64| if (0.0..=RELEVANCE_MAX).contains(&relevance) { relevance } else { f64::NAN };
         let tracks = &call.tracks;
         let mut relevances: Vec<f64> = call.relevances.iter().copied().map(usable).collect();
@@ -112,6 +112,14 @@ impl<'a> Candidates<'a> {
         self.call.track_id(position)
     }
 
+    /// The position at which the request first names the track that it has at this position.
+    pub(super) fn first_mention(&self, position: u32) -> u32 {
+        match self.repeats.binary_search_by_key(&(position as usize), |repeat| repeat.0) {
+            Ok(at) => self.repeats[at].1 as u32,
+            Err(_) => position,
+        }
+    }
+
     /// The position of each repeat with the position of its track's first mention.
     pub(super) fn repeats(&self) -> &[(usize, usize)] {
         &self.repeats
@@ -146,16 +154,16 @@ mod tests {
     use super::*;
     use andante_actor::cell::track_key;
 
-    fn both_forms(candidates: &[(&str, f64)]) -> [ScoreCall; 2] {
+    fn both_forms(candidates: &[(&str, f64)]) -> [SlateCall; 2] {
         let (track_ids, relevances): (Vec<String>, Vec<f64>) =
             candidates.iter().map(|(track_id, relevance)| (String::from(*track_id), *relevance)).unzip();
         let message =
             |(track_id, relevance): &(&str, f64)| v1::Candidate { track_id: (*track_id).into(), relevance: *relevance };
         [
-            v1::ScoreRequest { candidates: candidates.iter().map(message).collect(), ..Default::default() },
-            v1::ScoreRequest { track_ids, relevances, ..Default::default() },
+            v1::BuildSlateRequest { candidates: candidates.iter().map(message).collect(), ..Default::default() },
+            v1::BuildSlateRequest { track_ids, relevances, ..Default::default() },
         ]
-        .map(|request| ScoreCall::from(&request))
+        .map(SlateCall::from)
     }
 
     fn usable(candidates: &Candidates) -> Vec<Option<f64>> {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use andante_actor::{
-    auction::Loser,
+    auction::{Awarded, Loser},
     cell::{BidContext, Cell, Standing},
 };
 use andante_api::v1::{self, DecisionReason};
-use andante_campaign::{goal::GoalKind, merge::Bid};
+use andante_campaign::goal::GoalKind;
 
-use super::{scoring::Scoring, winners::Placing};
+use super::scoring::Scoring;
 use crate::topology::Entry;
 
 /// The most bytes of decisions in a reply or a logged record. gRPC clients refuse messages above 4 MiB by default.
@@ -34,11 +34,10 @@ pub(super) struct Decided<'a> {
 /// The decisions of all campaigns that contain a candidate, in the order of the candidates.
 pub(super) fn decided<'a, L: AsRef<[Entry]>>(
     scoring: &'a Scoring<L>,
-    placing: &Placing,
-    winners: &[Bid],
+    awarded: &Awarded,
     losers: &[Loser],
 ) -> Vec<Decided<'a>> {
-    let known = known_decisions(scoring, placing, winners, losers);
+    let known = known_decisions(scoring, awarded, losers);
     let mut decisions = Vec::new();
     let mut blocks = scoring.blocked.iter().peekable();
     for position in 0..scoring.candidates.len() {
@@ -48,7 +47,7 @@ pub(super) fn decided<'a, L: AsRef<[Entry]>>(
             let (reason, score) = known.get(&(position as u32, cell.key)).copied().unwrap_or((unknown, 0.0));
             // The catalog may still list a campaign for a track that it no longer contains.
             if reason != DecisionReason::Unspecified {
-                let (steady_score, relevance_needed) = steady(scoring, placing, position, cell);
+                let (steady_score, relevance_needed) = steady(scoring, awarded, position, cell);
                 decisions.push(Decided { position, cell, reason, score, steady_score, relevance_needed });
             }
         }
@@ -85,7 +84,7 @@ pub(super) fn cut_to_fit<L>(decisions: &mut Vec<Decided>, scoring: &Scoring<L>) 
 }
 
 /// The values of [`Decided`] that do not depend on chance.
-fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Cell) -> (f64, f64) {
+fn steady<L>(scoring: &Scoring<L>, awarded: &Awarded, position: usize, cell: &Cell) -> (f64, f64) {
     let query = &scoring.query;
     let track = scoring.candidates.tracks[position];
     let relevance = scoring.candidates.relevances[position];
@@ -94,7 +93,7 @@ fn steady<L>(scoring: &Scoring<L>, placing: &Placing, position: usize, cell: &Ce
         return (0.0, f64::MAX);
     }
     let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
-    let context = BidContext { cutoff: standing(&placing.awarded.contest, position as u32).cutoff, ..scoring.context };
+    let context = BidContext { cutoff: standing(&awarded.contest, position as u32).cutoff, ..scoring.auction.context };
     let (score, needed) = cell.steady_bid(query, context, (track, relevance));
     (if scoring.organic.contains(position as u32, relevance) { 0.0 } else { score }, needed)
 }
@@ -120,26 +119,17 @@ impl Decided<'_> {
 /// The reason and the score by candidate and campaign. Later entries replace earlier ones.
 fn known_decisions<L>(
     scoring: &Scoring<L>,
-    placing: &Placing,
-    winners: &[Bid],
+    awarded: &Awarded,
     losers: &[Loser],
 ) -> BTreeMap<(u32, u64), (DecisionReason, f64)> {
-    let with_score = |bid: &Bid, reason| ((bid.candidate, bid.campaign), (reason, bid.score));
     let mut known = BTreeMap::new();
     known.extend(scoring.refusals.iter().map(|&(candidate, campaign, reason)| ((candidate, campaign), (reason, 0.0))));
     known.extend(
         losers.iter().map(|&Loser { candidate, campaign, reason, score }| ((candidate, campaign), (reason, score))),
     );
-    // A winner of the last contest that is not played got no token.
-    known.extend(
-        placing
-            .awarded
-            .contest
-            .winners
-            .iter()
-            .map(|bid| ((bid.candidate, bid.campaign), (DecisionReason::NoAllowance, 0.0))),
-    );
-    known.extend(winners.iter().map(|winner| with_score(winner, DecisionReason::Promoted)));
+    for winner in &awarded.contest.winners {
+        known.insert((winner.candidate, winner.campaign), (DecisionReason::Promoted, winner.score));
+    }
     known
 }
 
@@ -175,6 +165,7 @@ pub(super) fn detail(reason: DecisionReason) -> &'static str {
         DecisionReason::BoostCap => "even the boost cap would not move the track into the slate",
         DecisionReason::OwnOptIn => "an opt-in of the same owner moves the track into the slate",
         DecisionReason::NoCostLimit => "opt-ins bid only on surfaces with a limit on listener cost",
+        DecisionReason::NotProposed => "the proposal of the ranker's model does not have the track",
         DecisionReason::Unknown => "this node has lost contact with the leader of the campaign's shard",
     }
 }

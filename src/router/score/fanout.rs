@@ -5,14 +5,18 @@
 
 use std::{collections::BTreeMap, future::Future};
 
-use andante_api::v1::MissingReason;
+use andante_api::v1::{self, MissingReason};
 use andante_base::work::Counted;
 use andante_campaign::merge::{Bid, chance};
 use andante_cluster::{NodeId, ShardId};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Duration, Instant};
 
-use super::{local::Found, measure::Reply, scoring::Scoring, winners::Placing};
+use super::{
+    local::Partial,
+    scoring::{Kind, Scoring},
+    winners::Placing,
+};
 use crate::{
     peer::{CallError, v1 as peer},
     router::Router,
@@ -54,22 +58,29 @@ struct FanOut<'a> {
 }
 
 impl Router {
-    /// Requests the rest from other nodes and makes the reply. A finished slate gives up its `permit` once it has all bids.
-    pub(super) async fn score_remotely<'a, R: Reply>(
+    /// Adds the bids for the shards that other nodes score.
+    pub(super) async fn bid_remotely<'a>(
         &'a self,
         scoring: Scoring<'a, TrackEntries>,
-        found: Found,
+        deadline: Instant,
+    ) -> Scoring<'a, TrackEntries> {
+        let mut fan_out = FanOut::new(self, scoring);
+        fan_out.collect_bids(deadline).await;
+        fan_out.scoring
+    }
+
+    /// Requests the rest of a slate from other nodes, and makes the reply. It gives up its `permit` once it has all bids.
+    pub(super) async fn build_remotely<'a>(
+        &'a self,
+        partial: Partial<'a>,
         permit: Option<Counted<'_>>,
         deadline: Instant,
-    ) -> R {
-        let mut fan_out = FanOut { router: self, scoring, routes: BTreeMap::new(), retried: ShardSet::default() };
-        let now = Instant::now();
-        let left = deadline.saturating_duration_since(now);
-        let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
-        let mut placing = match found {
-            Found::Winners(placing) => *placing,
-            Found::Bids => {
-                fan_out.collect_bids(until).await;
+    ) -> v1::BuildSlateResponse {
+        let mut fan_out = FanOut::new(self, partial.scoring);
+        let mut placing = match partial.placing {
+            Some(placing) => placing,
+            None => {
+                fan_out.collect_bids(deadline).await;
                 Placing::new(&fan_out.scoring)
             }
         };
@@ -81,8 +92,14 @@ impl Router {
 }
 
 impl<'a> FanOut<'a> {
+    fn new(router: &'a Router, scoring: Scoring<'a, TrackEntries>) -> Self {
+        Self { router, scoring, routes: BTreeMap::new(), retried: ShardSet::default() }
+    }
+
     /// Calls every node once. Shards whose route was stale are requested once more.
-    async fn collect_bids(&mut self, until: Instant) {
+    async fn collect_bids(&mut self, deadline: Instant) {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
         let mut next = NodeShards::new();
         let remote = *self.scoring.coverage.remote();
         for shard in remote.iter() {
@@ -120,15 +137,17 @@ impl<'a> FanOut<'a> {
 
     /// The part of the request for the node that leads these shards.
     fn part(&self, shards: ShardSet) -> NodePart {
-        let context = self.scoring.context;
+        let context = self.scoring.auction.context;
+        // Without a cutoff, the other node could not tell which boost a candidate needs.
+        let counts = matches!(self.scoring.kind, Kind::Slate);
         let mut part = NodePart {
             shards,
             request: peer::ScoreRequest {
                 listener: self.scoring.query.listener,
                 surface: self.scoring.query.surface,
                 market: self.scoring.query.market.to_vec(),
-                placing: !self.scoring.query.is_dry_run,
-                offers: !self.scoring.query.is_dry_run,
+                placing: counts,
+                offers: counts,
                 typical_relevance: self.scoring.query.typical_relevance,
                 seed: self.scoring.query.seed,
                 cutoff: Some(context.cutoff),
@@ -239,7 +258,7 @@ impl<'a> FanOut<'a> {
         self.scoring.collect_bids(|_, other| other == shard);
     }
 
-    /// Claims the winners of a finished slate, contest by contest.
+    /// Claims the winners, contest by contest.
     async fn claim_winners(&mut self, placing: &mut Placing, deadline: Instant) {
         loop {
             let is_remote = |entry: &Entry| matches!(route(&self.routes, entry), Route::Remote(_));

@@ -9,7 +9,7 @@ use tonic::Status;
 use crate::{peer::v1, router::Router, topology::ShardSet};
 
 impl Router {
-    /// Offers for another node's request, from the shards that are scored here.
+    /// Bids for another node's request, from the shards that are scored here.
     pub fn offers_for_peer(&self, request: &v1::ScoreRequest) -> Result<v1::ScoreResponse, Status> {
         let count = request.tracks.len();
         if count > CANDIDATES_MAX || request.relevances.len() != count {
@@ -60,7 +60,8 @@ impl Router {
                 }
                 if let Some(bid) = cell.bid_alone(&query, context, (*track, *relevance)) {
                     if !query.is_dry_run {
-                        cell.traffic().offered();
+                        cell.traffic().expect_placement();
+                        cell.traffic().won();
                     }
                     response.candidates.push(i as u32);
                     response.campaigns.push(cell.key);

@@ -1,33 +1,26 @@
-//! Tells the counters for forecasts about score requests.
+//! Tells the counters for forecasts about slates.
 
 use andante_campaign::forecast::Request;
 
-use super::{scoring::Scoring, winners::Placing};
+use super::{scoring::Scoring, take::Placed};
 use crate::{
     forecast_counts::{Fate, slot},
     router::Router,
 };
 
 impl Router {
-    /// Counts a request, with the offers and the placements of its reply.
-    pub(super) fn count_request<L>(&self, scoring: &Scoring<L>, placing: &Placing) {
-        let Scoring { request, query, surface, candidates, organic, skipped, .. } = scoring;
-        if request.dry_run {
-            return;
-        }
+    /// Counts a request, with the placements of its reply.
+    pub(super) fn count_request<L>(&self, scoring: &Scoring<L>, placed: &Placed) {
+        let Scoring { call, query, surface, candidates, organic, skipped, .. } = scoring;
         let counters = &self.counters;
-        let placements = placing.placements.len();
-        if let Some(claims) = scoring.claims {
-            counters.note(surface.number, Fate::Offered, placements);
-            counters.note(surface.number, Fate::Claimed, if claims.hold_out { 0 } else { placements });
-        } else {
-            counters.note(surface.number, Fate::Offered, placing.offers.len());
-        }
+        let placements = placed.placements.len();
+        counters.note(surface.number, Fate::Offered, placements);
+        counters.note(surface.number, Fate::Claimed, if placed.options.hold_out { 0 } else { placements });
         let counted = Request {
             now_ms: query.now_ms,
-            seed: query.seed,
+            seed: scoring.id,
             listener: query.listener,
-            surface: &request.surface,
+            surface: &call.fields.surface,
             slot: slot(surface.number),
             market: query.market,
             tracks: candidates.tracks,
@@ -35,7 +28,7 @@ impl Router {
             typical_relevance: query.typical_relevance,
             organic,
             skipped,
-            room: placing.room,
+            room: scoring.room,
         };
         counters.count(&counted, self.workload.is_overloaded());
     }

@@ -3,7 +3,7 @@
 use andante_api::v1::DecisionReason;
 use andante_base::funnel::{Counts, Step};
 
-use super::{explain::detail, scoring::Scoring, winners::Placing};
+use super::{explain::detail, scoring::Scoring, take::Placed};
 use crate::{
     funnel::{Cause, Surface},
     router::Router,
@@ -14,13 +14,10 @@ use crate::{
 const CANDIDATES_EXAMINED: usize = 16;
 
 impl Router {
-    /// Counts a request that has passed the validation. Claims count the placements of offers later.
-    pub(super) fn count_in_funnel<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placing: &Placing) {
-        let Scoring { request, candidates, surface, .. } = scoring;
-        if request.dry_run {
-            return;
-        }
-        let surface = Surface::Named(&request.surface, surface.hash);
+    /// Counts a request that has passed the validation.
+    pub(super) fn count_in_funnel<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placed: &Placed) {
+        let Scoring { call, candidates, surface, .. } = scoring;
+        let surface = Surface::Named(&call.fields.surface, surface.hash);
         let mut counts = Counts::of([(Step::Requests, 1)]);
         if let Some(relevance) = candidates.typical_invalid(scoring.organic.length()) {
             return self.funnels.count_loss(surface, counts, Step::Valid, || Cause::Relevance(relevance));
@@ -31,23 +28,20 @@ impl Router {
             let cause = || Cause::Track(candidates.track_id(0).to_owned());
             return self.funnels.count_loss(surface, counts, Step::Candidates, cause);
         }
-        if placing.placements.is_empty() || placing.claim.options.hold_out {
-            let cause = || why_not_placed(scoring, placing);
+        if placed.placements.is_empty() || placed.options.hold_out {
+            let cause = || why_not_placed(scoring, placed);
             return self.funnels.count_loss(surface, counts, Step::Placements, cause);
         }
-        counts[Step::Placements] = placing.placements.len() as u64;
+        counts[Step::Placements] = placed.placements.len() as u64;
         self.funnels.count(surface, counts);
     }
 }
 
 /// Why none of a request's candidates with a campaign has become a placement.
-fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) -> Cause {
+fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placed: &Placed) -> Cause {
     use DecisionReason::{BudgetExhausted, DailyCap, NotActive, OutsideFlight};
-    if placing.claim.options.hold_out {
+    if placed.options.hold_out {
         return Cause::Text("the listener is held out".into());
-    }
-    if !placing.offers.is_empty() {
-        return Cause::Text("the ranker gets offers, but does not claim them, or its claims are refused".into());
     }
     let obstacle = |position: usize| {
         let cell = &scoring.entries(position).first()?.cell;
@@ -62,7 +56,7 @@ fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing) ->
             Cause::Resting(detail(*reason))
         }
         Some(Some(reason)) => Cause::Text(detail(*reason).into()),
-        _ if !placing.refused.is_empty() => Cause::Text("the winners get no tokens".into()),
+        _ if !placed.refused.is_empty() => Cause::Text("the winners get no tokens".into()),
         _ => Cause::NoWinner,
     }
 }

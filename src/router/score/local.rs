@@ -5,124 +5,169 @@ use andante_actor::{
     auction::Auction,
     cell::{ScoreQuery, track_key},
 };
-use andante_api::v1::MissingReason;
-use andante_campaign::{guardrails::listener_room, token::listener_hash};
+use andante_api::v1::{self, MissingReason};
+use andante_campaign::{
+    guardrails::{listener_room, slate_placements},
+    token::listener_hash,
+};
 use andante_cluster::ShardId;
 use andante_machine::mutant;
 use tokio::time::Instant;
 
 use super::{
-    call::SlateCall,
     candidates::Candidates,
     coverage::ShardCoverage,
-    measure::Reply,
+    organic::organic,
     runs::CACHED_CAMPAIGNS,
-    scoring::{Asked, Scoring},
-    slate,
+    scoring::{Asked, Kind, Scoring},
     winners::Placing,
 };
 use crate::{
+    learned::listener_cost::Source,
     router::Router,
-    topology::{Route, Topology, TrackEntries},
+    topology::{CatalogRef, Route, Topology, TrackEntries},
 };
 
-/// The result of scoring on this node.
-pub(super) enum LocalScore<'a, R> {
-    /// The reply.
-    Complete(R),
-    /// Other nodes must be asked.
-    Partial(Box<(Scoring<'a, TrackEntries>, Found)>),
+/// The result of building a slate on this node.
+pub(super) enum LocalSlate<'a> {
+    Complete(v1::BuildSlateResponse),
+    Partial(Box<Partial<'a>>),
 }
 
-/// What this node has found before it must ask other nodes.
-pub(super) enum Found {
-    /// The auction has the bids of this node. Other nodes score some of the shards.
-    Bids,
-    /// The winners so far. Some of them need a token from their leader.
-    Winners(Box<Placing>),
+/// A slate for which other nodes must be asked.
+pub(super) struct Partial<'a> {
+    pub(super) scoring: Scoring<'a, TrackEntries>,
+    /// The winners so far, of which some need a token from their leader. It is `None` while bids are missing.
+    pub(super) placing: Option<Placing>,
 }
 
 impl Router {
-    /// Scores the campaigns of this node. Returns the reply if no other node is needed.
-    pub(super) fn score_locally<'a, R: Reply>(&self, asked: Asked<'a>, deadline: Instant) -> LocalScore<'a, R> {
-        let Asked { call, slate, surface, history } = asked;
-        let request = &call.fields;
+    /// Builds a slate as far as this node can by itself.
+    pub(super) fn build_locally<'a>(&self, asked: Asked<'a>, deadline: Instant) -> LocalSlate<'a> {
+        let catalog = self.topology.catalog.pin();
+        let mut scoring = self.bid_locally(asked, &catalog, deadline);
+        if !scoring.coverage.remote().is_empty() {
+            return LocalSlate::Partial(Box::new(Partial { scoring: scoring.into_owned(), placing: None }));
+        }
+        let mut placing = Placing::new(&scoring);
+        self.take_here(&mut scoring, &mut placing, |_| false);
+        if placing.waits_for_leaders() {
+            return LocalSlate::Partial(Box::new(Partial { scoring: scoring.into_owned(), placing: Some(placing) }));
+        }
+        LocalSlate::Complete(self.finish(scoring, placing, |_| false))
+    }
+
+    /// Collects the bids of this node's cells. The coverage of the result names the shards that other nodes must score.
+    pub(super) fn bid_locally<'a, 'c>(
+        &self,
+        asked: Asked<'a>,
+        catalog: &'c CatalogRef<'_>,
+        deadline: Instant,
+    ) -> Scoring<'a, &'c TrackEntries> {
         let in_time = Instant::now() < deadline;
+        let mut scoring = self.look_up(asked, catalog);
+        let monotonic_ms = scoring.query.monotonic_ms;
+        let is_local = |coverage: &mut ShardCoverage, shard: ShardId| {
+            let route = || if in_time { Ok(self.route(shard, monotonic_ms)) } else { Err(MissingReason::Deadline) };
+            coverage.is_local(shard, route)
+        };
+        match asked.kind {
+            Kind::Slate | Kind::Explanation { .. } => {}
+            Kind::Scores => scoring.auction = scoring.auction.without_cutoff(),
+            Kind::Proposal { tracks, .. } => {
+                scoring.kind = Kind::Slate;
+                scoring.collect_bids(is_local);
+                scoring.turn_to_proposal(tracks);
+                scoring.kind = asked.kind;
+            }
+        }
+        scoring.collect_bids(is_local);
+        scoring
+    }
+
+    /// Looks up all that the cells need for their bids.
+    fn look_up<'a, 'c>(&self, asked: Asked<'a>, catalog: &'c CatalogRef<'_>) -> Scoring<'a, &'c TrackEntries> {
+        let Asked { call, kind, surface, history } = asked;
+        let request = &call.fields;
         let listener = listener_hash(&request.listener_id);
         let candidates = Candidates::of(call);
         let relevances = candidates.relevances.iter().copied();
         let settings = &self.settings.load().settings;
-        let organic = slate::organic(request, slate, &candidates);
-        let source = slate::source(request, surface.hash);
-        let limits = settings.limits(&request.surface);
-        let explains = request.explain || self.decision_log.samples(listener);
-        let (ceiling, opt_ins) = self.listener_costs.ceilings(source, limits);
+        let organic = organic(call, &candidates);
+        let source = Source { surface_hash: surface.hash, surface: &request.surface, model: &request.model };
+        let (ceiling, opt_ins) = self.listener_costs.ceilings(source, settings.limits(&request.surface));
+        let explains = match kind {
+            Kind::Slate | Kind::Proposal { .. } => self.decision_log.samples(listener),
+            Kind::Scores => false,
+            Kind::Explanation { .. } => true,
+        };
         let mut auction = Auction::new(&organic, ceiling, settings.protect_rivals);
-        auction.passes_out_of_reach = !explains && !request.dry_run;
+        auction.passes_out_of_reach = !explains;
+        let id = self.sources.seed(self.seed_salt);
         let query = ScoreQuery {
-            typical_relevance: if request.dry_run {
+            typical_relevance: if kind.is_dry_run() {
                 self.sources.peek(surface.hash, &request.model, relevances)
             } else {
                 self.sources.typical(surface.hash, &request.model, relevances)
             },
             skip_margin: settings.skip_margin,
             opt_ins: opt_ins.into(),
-            is_dry_run: request.dry_run,
+            is_dry_run: kind.is_dry_run(),
             history,
-            seed: self.sources.seed(self.seed_salt),
+            seed: match kind {
+                Kind::Proposal { seed, .. } | Kind::Explanation { seed } if seed != 0 => seed,
+                _ => id,
+            },
             ..self.score_query(listener, surface.hash, request.market.as_bytes())
         };
-        let catalog = self.topology.catalog.pin();
         let mut coverage = ShardCoverage::default();
-        for shard in self.topology.catalog.stale_shards().iter().filter(|_| !mutant!(CatalogGapHidden)) {
-            coverage.set_missing(shard, MissingReason::Catalog);
+        if !mutant!(CatalogGapHidden) {
+            for shard in self.topology.catalog.stale_shards().iter() {
+                coverage.set_missing(shard, MissingReason::Catalog);
+            }
         }
         let mut lists = catalog.entries_of_each(candidates.tracks);
-        candidates.repeats().iter().for_each(|(repeat, _)| lists[*repeat] = None);
+        for (repeat, _) in candidates.repeats() {
+            lists[*repeat] = None;
+        }
         let blocked_tracks = self.blocked.hashes();
         let mut blocked = Vec::new();
         if !blocked_tracks.is_empty() {
             for (position, (list, track)) in lists.iter_mut().zip(candidates.tracks).enumerate() {
-                let entries = list.take_if(|_| blocked_tracks.contains(track)).filter(|_| explains);
-                blocked.extend(entries.map(|entries| (position, entries.clone())));
+                if !blocked_tracks.contains(track) {
+                    continue;
+                }
+                // A blocked track gets no bids. An explanation still names its campaigns.
+                let Some(entries) = list.take() else { continue };
+                if explains {
+                    blocked.push((position, entries.clone()));
+                }
             }
         }
         let mut skipped: Vec<u64> = request.skipped_track_ids.iter().map(track_key).collect();
         skipped.sort_unstable();
-        let mut scoring = Scoring {
-            request,
+        let of_listener = listener_room(settings.listener_cap, request.promoted_recently);
+        let of_slate = slate_placements(request.slate_length, settings.promoted_share);
+        Scoring {
+            call,
+            kind,
             query,
-            claims: slate.map(SlateCall::claim_options),
+            id,
             explains,
             surface,
+            room: of_slate.min(candidates.distinct()).min(of_listener),
+            is_listener_capped: of_listener == 0,
             candidates,
             organic,
-            context: auction.context,
             auction,
             skipped,
-            promoted_share: settings.promoted_share,
-            listener_room: listener_room(settings.listener_cap, request.promoted_recently),
             lists,
             needs_preload: self.topology.catalog.campaigns() > CACHED_CAMPAIGNS,
             blocked,
             owner_blocks: self.blocked.of_owners().clone(),
             coverage,
             refusals: Vec::new(),
-        };
-        scoring.collect_bids(|coverage, shard| {
-            let route =
-                || if in_time { Ok(self.route(shard, query.monotonic_ms)) } else { Err(MissingReason::Deadline) };
-            coverage.is_local(shard, route)
-        });
-        if !scoring.coverage.remote().is_empty() {
-            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Bids)));
         }
-        let mut placing = Placing::new(&scoring);
-        self.take_here(&mut scoring, &mut placing, |_| false);
-        if placing.waits_for_leaders() {
-            return LocalScore::Partial(Box::new((scoring.into_owned(), Found::Winners(Box::new(placing)))));
-        }
-        LocalScore::Complete(self.finish(scoring, placing, |_| false))
     }
 
     /// The node that scores a shard. While the shard has no leader, its former leader does that if it can be reached,

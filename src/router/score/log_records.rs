@@ -1,67 +1,100 @@
-//! Makes the decision log's records of score requests.
+//! Makes the decision log's records of a slate.
 
-use andante_api::v1::{self, BidRecord, ClaimStatus, DecisionReason, DecisionRecord};
-use andante_campaign::merge::Bid;
+use andante_actor::auction::Loser;
+use andante_api::v1::{self, BidRecord, ClaimRecord, ClaimStatus, DecisionReason, DecisionRecord};
+use andante_campaign::merge::{Bid, chance};
 
-use super::{explain::Decided, odds::Odds, scoring::Scoring, winners::Placing};
-use crate::{decision_log::Record, router::Router, tokens::offer_id, topology::Entry};
+use super::{
+    explain::{Decided, cut_to_fit, decided},
+    odds::{Odds, odds},
+    scoring::{Kind, Scoring},
+    take::Placed,
+};
+use crate::{decision_log::Record, router::Router, topology::Entry};
 
 impl Router {
-    /// Logs a score request with its result. A finished slate is logged as offers with their claims.
-    pub(super) fn log_score<L: AsRef<[Entry]>>(
-        &self,
-        scoring: &Scoring<L>,
-        placing: &Placing,
-        (decided, odds): (&[Decided], Vec<Odds>),
-        bids_omitted: u32,
-    ) {
-        let Scoring { request, query, candidates, .. } = scoring;
-        let with_offer =
-            |(winner, placement): &'_ (Bid, v1::Placement)| Some((self.offer(scoring, winner)?, placement.clone()));
-        let claimed: Vec<(v1::Offer, v1::Placement)> = placing.placements.iter().filter_map(with_offer).collect();
-        let offers = || placing.offers.iter().map(|(_, offer)| offer).chain(claimed.iter().map(|(offer, _)| offer));
-        let id_seed = if scoring.claims.is_some() { query.seed } else { 0 };
-        let bid =
-            |(&Decided { position, cell, reason, score, steady_score, relevance_needed }, odds): (&Decided, Odds)| {
-                let view = cell.view();
-                let is_promoted = reason == DecisionReason::Promoted;
-                let offer = offers().find(|offer| is_promoted && offer.candidate as usize == position);
-                BidRecord {
-                    candidate: position as u32,
-                    campaign: String::from(&*view.settings.name),
-                    incarnation: cell.incarnation,
-                    owner: String::from(&*view.settings.owner),
-                    reason: reason.into(),
-                    score,
-                    score_without_randomness: steady_score,
-                    relevance_needed,
-                    price_micros: view.settings.money(view.settings.price_micros),
-                    offer_id: offer.map(|offer| offer_id(&offer.quote, id_seed)).unwrap_or_default(),
-
-                    cutoff: odds.cutoff,
-                    boost_needed: odds.boost_needed,
-                    probability: odds.probability,
-                    ..BidRecord::default()
-                }
-            };
+    /// Logs the decisions of a request, and each of its placements.
+    pub(super) fn log_slate<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placed: &Placed, losers: &[Loser]) {
+        let Scoring { call, query, candidates, .. } = scoring;
+        let mut decided = decided(scoring, &placed.awarded, losers);
+        let bids_omitted = cut_to_fit(&mut decided, scoring);
+        // Only the ranker's model knows what a bid in a proposal had to beat.
+        let (mode, odds) = match scoring.kind {
+            Kind::Proposal { .. } => ("proposal", vec![Odds::default(); decided.len()]),
+            _ => ("offers", odds(scoring, &placed.awarded, &decided)),
+        };
         let record = DecisionRecord {
-            decision_id: format!("{:016x}", query.seed),
+            decision_id: format!("{:016x}", scoring.id),
             at_ms: query.now_ms,
-            request_id: request.request_id.clone(),
+            request_id: call.fields.request_id.clone(),
             listener: String::new(),
-            surface: request.surface.clone(),
-            market: request.market.clone(),
-            model: request.model.clone(),
-            arm: request.arm,
-            mode: "offers".into(),
+            surface: call.fields.surface.clone(),
+            market: call.fields.market.clone(),
+            model: call.fields.model.clone(),
+            arm: call.fields.arm,
+            mode: mode.into(),
             track_ids: (0..candidates.len()).map(|position| candidates.track_id(position).into()).collect(),
             relevances: candidates.given_relevances().to_vec(),
-            bids: decided.iter().zip(odds).map(bid).collect(),
+            bids: decided.iter().zip(odds).map(|(decided, odds)| bid_record(scoring.id, decided, odds)).collect(),
             bids_omitted,
         };
         self.decision_log.add(query.listener, Record::Decision(record));
-        for (offer, placement) in &claimed {
-            self.log_claim(&offer.quote, id_seed, placing.claim.options, ClaimStatus::Placed, Some(placement));
+        for (winner, placement) in placed.winners().iter().zip(&placed.placements) {
+            let record = self.claim_record(scoring, placed, winner, placement);
+            self.decision_log.add(query.listener, Record::Claim(record));
         }
     }
+
+    fn claim_record<L: AsRef<[Entry]>>(
+        &self,
+        scoring: &Scoring<L>,
+        placed: &Placed,
+        winner: &Bid,
+        placement: &v1::Placement,
+    ) -> ClaimRecord {
+        // A leader may have signed the token with a key that has not reached this node yet.
+        let token = self.keys.load().open(&placement.token).ok();
+        let (allowance, sequence) = token.map_or((0, 0), |token| (token.number, token.sequence));
+        ClaimRecord {
+            at_ms: self.topology.clock.now_ms(),
+            offer_id: offer_id(scoring.id, winner.candidate as usize),
+            listener: String::new(),
+            campaign: placement.campaign.clone(),
+            incarnation: scoring.entry(winner).cell.incarnation,
+            track_id: placement.track_id.clone(),
+            status: ClaimStatus::Placed.into(),
+            hold_out: placed.options.hold_out,
+            allowance,
+            sequence,
+            placement_id: placement.placement_id.clone(),
+            measures_lift: placed.options.measures_lift,
+            hold_out_share: placed.options.hold_out_share,
+        }
+    }
+}
+
+fn bid_record(request_id: u64, decided: &Decided, odds: Odds) -> BidRecord {
+    let Decided { position, cell, reason, score, steady_score, relevance_needed } = *decided;
+    let view = cell.view();
+    BidRecord {
+        candidate: position as u32,
+        campaign: String::from(&*view.settings.name),
+        incarnation: cell.incarnation,
+        owner: String::from(&*view.settings.owner),
+        reason: reason.into(),
+        score,
+        score_without_randomness: steady_score,
+        relevance_needed,
+        price_micros: view.settings.money(view.settings.price_micros),
+        offer_id: if reason == DecisionReason::Promoted { offer_id(request_id, position) } else { String::new() },
+        cutoff: odds.cutoff,
+        boost_needed: odds.boost_needed,
+        probability: odds.probability,
+        ..BidRecord::default()
+    }
+}
+
+/// The id that joins the winning bid for a candidate with its placement.
+fn offer_id(request_id: u64, position: usize) -> String {
+    format!("{:016x}", chance(request_id, position as u64))
 }

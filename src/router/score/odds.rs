@@ -5,15 +5,15 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use andante_actor::cell::Standing;
+use andante_actor::{auction::Awarded, cell::Standing};
 use andante_api::v1::DecisionReason;
 use andante_campaign::{goal::GoalKind, merge::Bid, propensity::Field, score::need};
 
-use super::{explain::Decided, scoring::Scoring, winners::Placing};
+use super::{explain::Decided, scoring::Scoring};
 use crate::topology::Entry;
 
 /// The figures of one decision that depend on the other bids.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Odds {
     pub(super) cutoff: Option<f64>,
     pub(super) boost_needed: Option<f64>,
@@ -21,19 +21,19 @@ pub(super) struct Odds {
 }
 
 /// The odds of each decision, in order.
-pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> Vec<Odds> {
+pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, awarded: &Awarded, decided: &[Decided]) -> Vec<Odds> {
     let Scoring { query, candidates, .. } = scoring;
-    let contest = &placing.awarded.contest;
-    let bids = bids(scoring, placing, decided);
+    let contest = &awarded.contest;
+    let bids = bids(scoring, awarded, decided);
     // This request's wins may have used up a campaign's tokens or its throttle, so a bidder is not checked again.
     let bidders: BTreeSet<u64> = bids.iter().flatten().map(|bid| bid.campaign).collect();
     let [paid_bids, opt_in_bids] = bids;
     let relevances = &candidates.relevances;
-    let paid = Field::new(relevances, contest.hurdles(placing.room), paid_bids);
-    let opt_ins = Field::new(relevances, contest.opt_in_hurdles(relevances, placing.room), opt_in_bids);
+    let paid = Field::new(relevances, contest.hurdles(scoring.room), paid_bids);
+    let opt_ins = Field::new(relevances, contest.opt_in_hurdles(relevances, scoring.room), opt_in_bids);
     // Another node does not send the bids that it has dropped.
     let is_known = scoring.coverage.remote().is_empty();
-    let beyond_cap: BTreeSet<(u32, u64)> = placing.awarded.beyond_cap.iter().copied().collect();
+    let beyond_cap: BTreeSet<(u32, u64)> = awarded.beyond_cap.iter().copied().collect();
     let own_rivals = OwnRivals::of(scoring);
     let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
         let candidate = position as u32;
@@ -45,11 +45,12 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, d
             .filter(|cutoff| cutoff.is_finite() && !scoring.organic.contains(candidate, relevance));
         let probability = || {
             let is_taken = is_opt_in && Standing::of(contest, candidate).winner.is_some();
-            let is_withdrawn = placing.awarded.withdrawn.contains(&cell.key);
+            let is_withdrawn = awarded.withdrawn.contains(&cell.key);
             if is_taken || is_withdrawn || !(depends_on_chance(reason) || beyond_cap.contains(&(candidate, cell.key))) {
                 return 0.0;
             }
-            let (admitted, price_micros, score_at) = cell.bid_by_draw(query, scoring.context, (track, relevance));
+            let (admitted, price_micros, score_at) =
+                cell.bid_by_draw(query, scoring.auction.context, (track, relevance));
             let to_beat = own_rivals.to_beat(cell.key, candidate);
             let has_room = |score: &f64| {
                 to_beat.is_none_or(|rival| best_first(&(relevance * (1.0 + score), candidate), &rival).is_lt())
@@ -97,12 +98,12 @@ fn best_first(one: &(f64, u32), other: &(f64, u32)) -> Ordering {
 }
 
 /// The bids that have competed in the round of the paid campaigns, and in that of the opt-ins.
-fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: &Placing, decided: &[Decided]) -> [Vec<Bid>; 2] {
+fn bids<L: AsRef<[Entry]>>(scoring: &Scoring<L>, awarded: &Awarded, decided: &[Decided]) -> [Vec<Bid>; 2] {
     let decided_as = |reason: DecisionReason| -> BTreeSet<(u32, u64)> {
         decided.iter().filter(|one| one.reason == reason).map(|one| (one.position as u32, one.cell.key)).collect()
     };
     let auction = &scoring.auction;
-    let awarded = &placing.awarded;
+
     let left_to_opt_ins = decided_as(DecisionReason::OwnOptIn);
     let beyond_cap: BTreeSet<(u32, u64)> = awarded.beyond_cap.iter().copied().collect();
     let has_competed = |bid: &Bid| {

@@ -1,31 +1,27 @@
-//! Takes a score request through its stages, on this node and on others.
+//! Takes each kind of request through its stages, on this node and on others.
+//!
+//! Every request gets a reply. Its coverage names the missing shards, which are all of them if the deadline has passed.
 
 use andante_api::v1;
 use andante_base::work::Counted;
-use andante_campaign::token::surface_hash;
+use andante_campaign::{guardrails::History, token::surface_hash};
 use tokio::time::Instant;
 
 use super::{
-    call::{ScoreCall, SlateCall},
+    call::SlateCall,
     candidates::Candidates,
-    local::LocalScore,
-    measure::Reply,
-    scoring::{Asked, Surface},
+    explain::{cut_to_fit, decided},
+    local::LocalSlate,
+    model_calls::{FinishCall, ScoresCall},
+    scoring::{Asked, Kind, Scoring, Surface},
 };
-use crate::{router::Router, tokens::history_of};
+use crate::{
+    router::Router,
+    tokens::history_of,
+    topology::{Entry, TrackEntries},
+};
 
 impl Router {
-    /// Scores the candidates of a valid request before `deadline`, and makes offers for the winners.
-    /// Always replies. The coverage names missing shards: all of them, if the deadline has passed already.
-    pub async fn score(&self, request: &v1::ScoreRequest, deadline: Instant) -> v1::ScoreResponse {
-        self.score_call(&request.into(), deadline).await
-    }
-
-    /// Like [`Router::score`], for a request as the handler decodes it.
-    pub async fn score_call(&self, call: &ScoreCall, deadline: Instant) -> v1::ScoreResponse {
-        self.run_score(call, None, None, deadline).await
-    }
-
     /// Builds the slate of a valid request before `deadline`. It gives up its `permit` among the scores before it waits for
     /// an allowance, so that waiting calls do not keep out the others.
     pub async fn build_slate(
@@ -34,42 +30,97 @@ impl Router {
         permit: Option<Counted<'_>>,
         deadline: Instant,
     ) -> v1::BuildSlateResponse {
-        self.run_score(&call.score, Some(call), permit, deadline).await
+        self.run_slate(call, Kind::Slate, permit, deadline).await
     }
 
-    async fn run_score<R: Reply>(
+    /// Like [`Router::build_slate`], for a slate that the ranker's own model has proposed.
+    pub async fn finish_slate(
         &self,
-        call: &ScoreCall,
-        slate: Option<&SlateCall>,
+        call: &FinishCall,
         permit: Option<Counted<'_>>,
         deadline: Instant,
-    ) -> R {
-        let request = &call.fields;
-        let mut surface = Surface { hash: surface_hash(&request.surface), number: 0 };
-        if !request.dry_run {
-            self.demand.count(&request.market);
-            match self.surfaces.known(surface.hash, deadline) {
-                Some(number) => surface.number = number,
-                None => {
-                    let promotes = || self.may_promote(call);
-                    surface.number = Box::pin(self.surfaces.assign(&request.surface, promotes, deadline)).await;
-                }
-            }
-        }
-        let history =
-            call.history.as_ref().map(|given| history_of(given.campaigns(), &given.times_ms, given.keeps_measured));
-        let part = match self.score_locally(Asked { call, slate, surface, history: history.as_ref() }, deadline) {
-            LocalScore::Complete(reply) => return reply,
-            LocalScore::Partial(part) => part,
+    ) -> v1::BuildSlateResponse {
+        let kind = Kind::Proposal { tracks: &call.proposal, seed: call.seed };
+        self.run_slate(&call.slate, kind, permit, deadline).await
+    }
+
+    async fn run_slate(
+        &self,
+        call: &SlateCall,
+        kind: Kind<'_>,
+        permit: Option<Counted<'_>>,
+        deadline: Instant,
+    ) -> v1::BuildSlateResponse {
+        self.demand.count(&call.fields.market);
+        let hash = surface_hash(&call.fields.surface);
+        let number = match self.surfaces.known(hash, deadline) {
+            Some(number) => number,
+            None => Box::pin(self.surfaces.assign(&call.fields.surface, || self.may_promote(call), deadline)).await,
+        };
+        let history = history(call);
+        let asked = Asked { call, kind, surface: Surface { hash, number }, history: history.as_ref() };
+        let partial = match self.build_locally(asked, deadline) {
+            LocalSlate::Complete(reply) => return reply,
+            LocalSlate::Partial(partial) => partial,
         };
         // Boxed, so that requests without a remote part have small futures.
-        Box::pin(self.score_remotely(part.0, part.1, permit, deadline)).await
+        Box::pin(self.build_remotely(*partial, permit, deadline)).await
+    }
+
+    /// Returns the scores for a valid request before `deadline`. Nothing learns from the request, and nothing counts it.
+    pub async fn get_scores(&self, call: &ScoresCall, deadline: Instant) -> v1::GetScoresResponse {
+        let surface = Surface { hash: surface_hash(&call.slate.fields.surface), number: 0 };
+        let history = history(&call.slate);
+        let asked = Asked { call: &call.slate, kind: Kind::Scores, surface, history: history.as_ref() };
+        let local = {
+            let catalog = self.topology.catalog.pin();
+            let scoring = self.bid_locally(asked, &catalog, deadline);
+            if scoring.coverage.remote().is_empty() {
+                Ok(self.scores(&scoring))
+            } else {
+                Err(Box::new(scoring.into_owned()))
+            }
+        };
+        let mut reply = match local {
+            Ok(reply) => reply,
+            Err(scoring) => self.scores(&Box::pin(self.bid_remotely(*scoring, deadline)).await),
+        };
+        if call.explain {
+            let asked = Asked { kind: Kind::Explanation { seed: reply.seed }, ..asked };
+            let scoring = self.bid_locally(asked, &self.topology.catalog.pin(), deadline).into_owned();
+            explain(&mut Box::pin(self.bid_remotely(scoring, deadline)).await, &mut reply);
+        }
+        reply
+    }
+
+    fn scores<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>) -> v1::GetScoresResponse {
+        let cells = |position: u32| scoring.entries(position as usize);
+        v1::GetScoresResponse {
+            scores: scoring.auction.scores(scoring.candidates.len()),
+            protected_candidates: scoring.with_auction_request(|request| scoring.auction.protected(request, cells)),
+            seed: scoring.query.seed,
+            coverage: Some(scoring.coverage.report(&self.topology.metrics)),
+            ..v1::GetScoresResponse::default()
+        }
     }
 
     /// Whether a campaign promotes one of the candidates, or the catalog cannot tell.
-    fn may_promote(&self, call: &ScoreCall) -> bool {
+    fn may_promote(&self, call: &SlateCall) -> bool {
         let catalog = self.topology.catalog.pin();
         Candidates::of(call).tracks.iter().any(|track| catalog.entries(*track).is_some())
             || self.topology.catalog.stale_shards().iter().next().is_some()
     }
+}
+
+fn history(call: &SlateCall) -> Option<History> {
+    call.history.as_ref().map(|given| history_of(given.campaigns(), &given.times_ms, given.keeps_measured))
+}
+
+/// Adds the decisions of a contest in which every winner gets a token.
+fn explain(scoring: &mut Scoring<TrackEntries>, reply: &mut v1::GetScoresResponse) {
+    let awarded = scoring.contest();
+    let losers = scoring.conclude(&awarded, &awarded.contest.winners).losers;
+    let mut decided = decided(scoring, &awarded, &losers);
+    reply.decisions_omitted = cut_to_fit(&mut decided, scoring);
+    reply.decisions = decided.iter().map(|decision| decision.explained(scoring)).collect();
 }

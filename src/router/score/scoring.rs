@@ -1,26 +1,48 @@
-//! A score request in progress, and the bids of this node's cells for it.
+//! A request in progress, and the bids of this node's cells for it.
 
 use std::sync::Arc;
 
 use andante_actor::{
-    auction::Auction,
-    cell::{BidContext, ScoreQuery},
+    auction::{Auction, AuctionRequest, Awarded, Concluded},
+    cell::{Cell, ScoreQuery},
 };
-use andante_api::v1::{self, DecisionReason};
+use andante_api::v1::DecisionReason;
 use andante_base::blocked::OwnerBlocks;
 use andante_campaign::{guardrails::History, merge::Bid, slate::Organic};
 use andante_cluster::ShardId;
 
 use super::{
-    call::{ScoreCall, SlateCall},
+    call::SlateCall,
     candidates::Candidates,
     coverage::ShardCoverage,
     runs::{Run, Runs},
 };
-use crate::{
-    tokens::ClaimOptions,
-    topology::{Entry, TrackEntries},
-};
+use crate::topology::{Entry, TrackEntries};
+
+/// What a request asks for.
+#[derive(Clone, Copy)]
+pub(super) enum Kind<'a> {
+    /// A slate that relevances and boosts decide.
+    Slate,
+    /// A slate that keeps the swaps of a proposal, which a model has built with the scores of this seed.
+    Proposal { tracks: &'a [u32], seed: u64 },
+    /// The boost of each candidate.
+    Scores,
+    /// The decisions that a slate would have with this seed.
+    Explanation { seed: u64 },
+}
+
+impl Kind<'_> {
+    /// Whether the request must leave everything as it is.
+    pub(super) fn is_dry_run(self) -> bool {
+        matches!(self, Self::Scores | Self::Explanation { .. })
+    }
+
+    /// Whether a candidate must beat a cutoff. Otherwise the ranker's model judges it.
+    pub(super) fn has_cutoff(self) -> bool {
+        matches!(self, Self::Slate | Self::Explanation { .. })
+    }
+}
 
 /// A request's surface.
 #[derive(Clone, Copy)]
@@ -33,32 +55,32 @@ pub(super) struct Surface {
 /// A valid request, with what the node has looked up for it.
 #[derive(Clone, Copy)]
 pub(super) struct Asked<'a> {
-    pub(super) call: &'a ScoreCall,
-    /// Present if the request is for a finished slate.
-    pub(super) slate: Option<&'a SlateCall>,
+    pub(super) call: &'a SlateCall,
+    pub(super) kind: Kind<'a>,
     pub(super) surface: Surface,
     pub(super) history: Option<&'a History>,
 }
 
 /// A request in progress. `L` borrows the catalog's lists, or owns them once other nodes must be asked.
 pub(super) struct Scoring<'a, L> {
-    /// The request without its candidates.
-    pub(super) request: &'a v1::ScoreRequest,
+    pub(super) call: &'a SlateCall,
+    pub(super) kind: Kind<'a>,
     pub(super) query: ScoreQuery<'a>,
-    /// Present if the node finishes the slate, and therefore claims the winners itself.
-    pub(super) claims: Option<ClaimOptions>,
+    /// A number that no other request has. A retry of a proposal has the seed of its first attempt.
+    pub(super) id: u64,
     /// Whether the reasons of all decisions are needed, for the caller or for the decision log.
     pub(super) explains: bool,
     pub(super) surface: Surface,
     pub(super) candidates: Candidates<'a>,
     pub(super) organic: Organic,
     pub(super) auction: Auction,
-    pub(super) context: BidContext,
+
     /// The sorted hashes of the tracks that the listener has skipped.
     pub(super) skipped: Vec<u64>,
-    /// The cluster's promoted share, and how many more promoted tracks the listener may have.
-    pub(super) promoted_share: f64,
-    pub(super) listener_room: usize,
+    /// The most winners.
+    pub(super) room: usize,
+    /// Whether the listener has had the cluster's `listener_cap` of promoted tracks.
+    pub(super) is_listener_capped: bool,
     /// The campaigns of each candidate. A repeat or a blocked track has none.
     pub(super) lists: Vec<Option<L>>,
     /// Whether the node has more cells than stay in the processor's caches.
@@ -103,7 +125,9 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                     _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
                         Err(DecisionReason::TrackBlocked)
                     }
-                    Some(DecisionReason::Organic) => Err(entry.cell.pass_organic(query, track)),
+                    Some(DecisionReason::Organic) if self.kind.has_cutoff() => {
+                        Err(entry.cell.pass_organic(query, track))
+                    }
                     Some(reason) => Err(reason),
                     None => self.auction.bid(query, &entry.cell, (i as u32, position), (track, relevance)),
                 };
@@ -117,13 +141,67 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     /// Why no campaign may promote a candidate in this request.
     #[inline]
     pub(super) fn why_excluded(&self, candidate: usize) -> Option<DecisionReason> {
-        if self.listener_room == 0 {
-            Some(DecisionReason::ListenerCap)
-        } else if self.organic.contains(candidate as u32, self.candidates.relevances[candidate]) {
-            Some(DecisionReason::Organic)
+        let position = candidate as u32;
+        let relevance = self.candidates.relevances[candidate];
+        let is_organic = if self.kind.has_cutoff() {
+            self.organic.contains(position, relevance)
         } else {
-            self.skipped.binary_search(&self.candidates.tracks[candidate]).ok().map(|_| DecisionReason::Skipped)
+            self.organic.plays_anyway(position, relevance)
+        };
+        if self.is_listener_capped {
+            Some(DecisionReason::ListenerCap)
+        } else if is_organic {
+            Some(DecisionReason::Organic)
+        } else if self.skipped.binary_search(&self.candidates.tracks[candidate]).is_ok() {
+            Some(DecisionReason::Skipped)
+        } else if self.organic.is_left_out(position) {
+            Some(DecisionReason::NotProposed)
+        } else {
+            None
         }
+    }
+
+    /// Calls the auction with this request.
+    pub(super) fn with_auction_request<T>(&self, call: impl FnOnce(&AuctionRequest) -> T) -> T {
+        let is_barred = |position: u32, cell: &Cell| {
+            let track = self.candidates.tracks[position as usize];
+            let blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
+            blocks.is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
+                || self.skipped.binary_search(&track).is_ok()
+        };
+        call(&AuctionRequest {
+            is_barred: &is_barred,
+            query: &self.query,
+            organic: &self.organic,
+            tracks: self.candidates.tracks,
+            relevances: &self.candidates.relevances,
+            room: self.room,
+            explains: self.explains,
+        })
+    }
+
+    pub(super) fn contest(&self) -> Awarded {
+        self.with_auction_request(|request| self.auction.contest(request, |at| self.entries(at as usize)))
+    }
+
+    /// Ends the auction with its final contest, of which these winners are played.
+    pub(super) fn conclude(&mut self, awarded: &Awarded, played: &[Bid]) -> Concluded {
+        let mut auction = std::mem::take(&mut self.auction);
+        let cells = |position: u32| self.entries(position as usize);
+        let concluded = self.with_auction_request(|request| auction.conclude(request, cells, awarded, played));
+        self.auction = auction;
+        concluded
+    }
+
+    /// Lets the cells count the bids so far, and prepares the auction for the tracks that a proposal adds.
+    pub(super) fn turn_to_proposal(&mut self, tracks: &[u32]) {
+        let by_relevance = std::mem::take(&mut self.auction);
+        let cells = |position: u32| self.entries(position as usize);
+        self.auction = self.with_auction_request(|request| by_relevance.expect(request, cells));
+        self.refusals.clear();
+        let tracks = tracks.iter().map(|position| self.candidates.first_mention(*position)).collect();
+        let has_campaign = |position: u32| self.lists[position as usize].is_some();
+        self.organic.propose(tracks, &self.candidates.relevances, has_campaign);
     }
 }
 
@@ -131,18 +209,18 @@ impl<'a> Scoring<'a, &TrackEntries> {
     /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
     pub(super) fn into_owned(self) -> Scoring<'a, TrackEntries> {
         let Self {
-            request,
+            call,
+            kind,
             query,
-            claims,
+            id,
             explains,
             surface,
             candidates,
             organic,
             auction,
-            context,
             skipped,
-            promoted_share,
-            listener_room,
+            room,
+            is_listener_capped,
             lists,
             needs_preload,
             blocked,
@@ -152,18 +230,18 @@ impl<'a> Scoring<'a, &TrackEntries> {
         } = self;
         let lists = lists.into_iter().map(|list| list.cloned()).collect();
         Scoring {
-            request,
+            call,
+            kind,
             query,
-            claims,
+            id,
             explains,
             surface,
             candidates,
             organic,
             auction,
-            context,
             skipped,
-            promoted_share,
-            listener_room,
+            room,
+            is_listener_capped,
             lists,
             needs_preload,
             blocked,

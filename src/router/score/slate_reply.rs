@@ -1,69 +1,60 @@
-//! Makes the response to a request for a finished slate.
+//! Makes the response to a request for a slate.
 
-use andante_api::v1::{self, ClaimStatus};
-use andante_campaign::{
-    goal::GoalKind,
-    merge::Bid,
-    slate::{Contest, Organic},
-};
+use andante_api::v1;
+use andante_campaign::goal::GoalKind;
 
-use super::{
-    candidates::Candidates,
-    measure::{Measured, Reply},
-    scoring::Scoring,
-    slate::arrange,
-    winners::Placing,
-};
+use super::{scoring::Scoring, take::Placed};
 use crate::topology::Entry;
 
-impl Reply for v1::BuildSlateResponse {
-    fn new<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placing: Placing, measured: Measured) -> Self {
-        let Scoring { candidates, organic, query, .. } = scoring;
-        let contest = &placing.awarded.contest;
-        let is_held_out = placing.claim.options.hold_out;
-        let played = if is_held_out { &[] } else { &measured.played[..] };
-        let [mut tracks, displaced] = tracks(candidates, organic, contest, played);
-        let mut held_out = Vec::new();
-        for (winner, placement) in placing.placements {
-            if is_held_out {
-                held_out.push(placement);
-                continue;
-            }
-            let track = tracks.iter_mut().find(|track| track.candidate == winner.candidate);
-            let track = track.expect("every played winner displaces a track");
-            let settings = &*scoring.entry(&winner).cell.view().settings;
-            track.placement = Some(placement);
-            track.owner = String::from(&*settings.owner);
-            track.opt_in = settings.goal == GoalKind::OptIn;
-        }
-        let refused = |(bid, status): &(Bid, ClaimStatus)| v1::RefusedOffer {
-            track_id: candidates.track_id(bid.candidate as usize).into(),
-            campaign: scoring.entry(bid).name(),
-            status: (*status).into(),
-        };
-        Self {
-            tracks,
-            displaced,
-            held_out,
-            listener_cost: if is_held_out { 0.0 } else { measured.listener_cost },
-            coverage: Some(measured.coverage),
-            refused: placing.refused.iter().map(refused).collect(),
-            used_history: query.history.is_some(),
-            kept_own_slate: organic.rule().is_own,
-            invalid_candidates: candidates.invalid(if organic.rule().is_own { organic.length() } else { 0 }),
-        }
+pub(super) fn reply<L: AsRef<[Entry]>>(
+    scoring: &Scoring<L>,
+    placed: Placed,
+    listener_cost: f64,
+    coverage: v1::Coverage,
+) -> v1::BuildSlateResponse {
+    let Scoring { candidates, organic, query, .. } = scoring;
+    let is_own = organic.rule().is_own;
+    let contest = &placed.awarded.contest;
+    let is_held_out = placed.options.hold_out;
+    let played = if is_held_out { &[] } else { &contest.winners[..] };
+    let mut positions = organic.arrange(contest, &candidates.relevances, played);
+    if positions.len() < organic.length() && !is_own {
+        positions.extend(candidates.below_range().take(organic.length() - positions.len()));
     }
-}
-
-/// The tracks to play without their placements, and the displaced tracks.
-fn tracks(candidates: &Candidates, organic: &Organic, contest: &Contest, played: &[Bid]) -> [Vec<v1::SlateTrack>; 2] {
     let track = |candidate: u32| v1::SlateTrack {
         track_id: candidates.track_id(candidate as usize).into(),
         candidate,
         relevance: candidates.given_relevance(candidate as usize),
         ..v1::SlateTrack::default()
     };
-    let mut displaced: Vec<_> = contest.displaced(played).map(|(_, out)| track(out)).collect();
-    displaced.reverse();
-    [arrange(candidates, organic, contest, played).into_iter().map(track).collect(), displaced]
+    let mut reply = v1::BuildSlateResponse {
+        tracks: positions.into_iter().map(track).collect(),
+        displaced: contest.displaced(played).into_iter().rev().map(track).collect(),
+        coverage: Some(coverage),
+        used_history: query.history.is_some(),
+        kept_own_slate: is_own,
+        invalid_candidates: candidates.invalid(if is_own { organic.length() } else { 0 }),
+        ..v1::BuildSlateResponse::default()
+    };
+    for (winner, status) in &placed.refused {
+        reply.refused.push(v1::RefusedOffer {
+            track_id: candidates.track_id(winner.candidate as usize).into(),
+            campaign: scoring.entry(winner).name(),
+            status: (*status).into(),
+        });
+    }
+    if is_held_out {
+        reply.held_out = placed.placements;
+        return reply;
+    }
+    reply.listener_cost = listener_cost;
+    for (winner, placement) in played.iter().zip(placed.placements) {
+        let track = reply.tracks.iter_mut().find(|track| track.candidate == winner.candidate);
+        let track = track.expect("every played winner displaces a track");
+        let settings = &*scoring.entry(winner).cell.view().settings;
+        track.placement = Some(placement);
+        track.owner = String::from(&*settings.owner);
+        track.opt_in = settings.goal == GoalKind::OptIn;
+    }
+    reply
 }

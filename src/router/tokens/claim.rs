@@ -1,18 +1,17 @@
-//! Exchanges quotes for placements.
+//! Gets the tokens of a slate's winners. A *quote* describes a winner, and is signed if it goes to another node.
 //!
-//! A claim takes an ordinary token, so allowances and frequency caps work as they do for a slate. The node first tries its
-//! own cell and then asks the shard's leader. While the leader expects an allowance, the node repeats both steps until
-//! the deadline. It never repeats a call whose answer was lost, because that call may have taken a token.
+//! The node first tries its own cell and then asks the shard's leader. While the leader expects an allowance, the node
+//! repeats both steps until the deadline. It never repeats a call whose answer was lost, because that call may have taken a
+//! token.
 
 use std::collections::BTreeMap;
 
 use andante_actor::cell::{Cell, ClaimRefused, ScoreQuery, WaitingClaim, track_key};
-use andante_api::v1::{self, ClaimStatus};
+use andante_api::v1::ClaimStatus;
 use andante_base::feature;
-use andante_base::funnel::{Counts, Step};
+
 use andante_campaign::{
-    goal::GoalKind,
-    guardrails::{History, listener_room, slate_placements},
+    guardrails::History,
     lift::Method,
     proto::{Kind, Outcome},
     quote::Quote,
@@ -23,11 +22,11 @@ use futures::future::join_all;
 use tokio::time::{Duration, Instant};
 
 use super::{
-    history::{history_for_peer, history_from_peer, history_of},
+    history::{history_for_peer, history_from_peer},
     mint::Token,
 };
-use crate::funnel::Surface;
-use crate::{exchange::Carried, forecast_counts::Fate, peer::v1 as peer, router::Router};
+
+use crate::{exchange::Carried, peer::v1 as peer, router::Router};
 
 /// The pause between two attempts. An allowance takes about one tick to arrive.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(40));
@@ -41,6 +40,7 @@ pub(crate) struct ClaimOptions {
     /// Whether the placements count for lift.
     pub(crate) measures_lift: bool,
     pub(crate) hold_out_share: f64,
+    /// A shorter hold time, or 0. Only a node of feature level 8 passes one on.
     pub(crate) hold_ms: u64,
     /// Whether another node has passed the claim on.
     pub(crate) for_peer: bool,
@@ -48,126 +48,34 @@ pub(crate) struct ClaimOptions {
 
 /// A claim in progress.
 #[derive(Default)]
-pub(crate) struct Claim<'a> {
+pub(crate) struct Claim {
     pub(crate) options: ClaimOptions,
     /// The listener's history, with the tokens that the claim has got so far.
     pub(crate) history: Option<History>,
-    /// The quotes as the caller has sent them. Those of a finished slate are signed only if they go to a leader.
-    pub(crate) signed: &'a [Vec<u8>],
 }
-
-/// A token with the name of its campaign.
-type Claimed = (Token, String);
 
 /// A quote that is not decided yet, with its position in the request.
 type Open<'a> = (usize, Quote<'a>);
 
 impl Router {
-    /// Claims the quotes of a valid request before `deadline`. Returns one result for each, in order.
-    pub async fn claim(&self, request: &v1::ClaimRequest, deadline: Instant) -> Vec<v1::ClaimResult> {
-        let v1::ClaimRequest { hold_out, hold_out_share, hold_ms, .. } = *request;
-        let measures_lift = hold_out || request.measures_lift || hold_out_share > 0.0;
-        let options = ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, for_peer: false };
-        let given = request.history.as_ref();
-        let history = given
-            .map(|given| history_of(given.campaigns.iter().map(String::as_str), &given.times_ms, given.keeps_measured));
-        let mut claim = Claim { options, history, signed: &request.quotes };
-        let mut results = vec![v1::ClaimResult::default(); request.quotes.len()];
-        let mut open = Vec::with_capacity(request.quotes.len());
-        let mut first_positions = BTreeMap::new();
-        let mut repeats = Vec::new();
-        for (position, quote) in request.quotes.iter().enumerate() {
-            // A quote that is listed twice gets one token, because two tokens could bill one play twice.
-            let first = *first_positions.entry(quote).or_insert(position);
-            if first != position {
-                repeats.push((position, first));
-                continue;
-            }
-            match self.open_quote(quote) {
-                Ok(quote) => open.push((position, quote)),
-                Err(status) => results[position] = refused(status),
-            }
-        }
-        let (room, when_full) = self.room_for(request);
-        if open.len() > room {
-            // Paid campaigns go before opt-ins.
-            open.sort_by_cached_key(|(_, quote)| {
-                self.cell_of(quote).is_some_and(|cell| cell.view().settings.goal == GoalKind::OptIn)
-            });
-        }
-        let decide = |(position, quote): Open, result: Result<Claimed, ClaimStatus>| {
-            if result.is_ok() && !hold_out {
-                self.counters.note(quote.surface, Fate::Claimed, 1);
-                self.funnels.count(Surface::Numbered(quote.surface), Counts::of([(Step::Placements, 1)]));
-            }
-            results[position] = result.map_or_else(refused, |claimed| placed(&quote, hold_out, claimed));
-        };
-        for (position, quote) in self.claim_open(&mut claim, open, room, deadline, decide).await {
-            self.cell_of(&quote).inspect(|cell| cell.claim_exceeded_share());
-            results[position] = refused(when_full);
-        }
-        for (quote, position) in first_positions {
-            let result = &results[position];
-            self.topology.metrics.claim(result.status());
-            if self.decision_log.is_read() {
-                self.log_claim(quote, 0, options, result.status(), result.placement.as_ref());
-            }
-        }
-        repeats.into_iter().for_each(|(repeat, first)| results[repeat] = results[first].clone());
-        results
-    }
-
-    /// Claims authentic quotes until `room` of them have a token, and passes each result to `decide`. Returns the quotes
-    /// that did not get their turn.
-    pub(crate) async fn claim_open<'a>(
+    /// Claims these quotes before `deadline`. Returns one result for each, in order.
+    pub(crate) async fn claim_all(
         &self,
-        claim: &mut Claim<'_>,
-        mut open: Vec<Open<'a>>,
-        mut room: usize,
+        claim: &mut Claim,
+        quotes: Vec<Quote<'_>>,
         deadline: Instant,
-        mut decide: impl FnMut(Open<'a>, Result<Claimed, ClaimStatus>),
-    ) -> Vec<Open<'a>> {
-        // The quotes beyond the room get their turn if earlier ones are refused.
-        let mut surplus = open.split_off(open.len().min(room));
+    ) -> Vec<Result<Token, ClaimStatus>> {
+        let mut results: Vec<_> = quotes.iter().map(|_| Err(ClaimStatus::Unavailable)).collect();
+        let mut open: Vec<Open> = quotes.into_iter().enumerate().collect();
         let mut backoff = RETRY;
         let mut in_line = Vec::new();
         loop {
-            let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
-            let mut attempts = Vec::with_capacity(open.len());
-            for (position, quote) in open.drain(..) {
-                let attempt = self.claim_here(&quote, claim);
-                let leader = || self.topology.remote_leader(self.topology.host.shard_of(quote.campaign));
-                match (matches!(attempt, Err(ClaimRefused::NotYet)) && Instant::now() < deadline).then(leader) {
-                    Some(Some(leader)) => at_leaders.entry(leader).or_default().push((position, quote)),
-                    _ => attempts.push(((position, quote), attempt)),
-                }
-            }
-            if !at_leaders.is_empty() {
-                let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, claim, quotes, deadline));
-                // Boxed, so that claims without a remote part have small futures.
-                let answers = Box::pin(join_all(calls)).await;
-                for ((position, quote), attempt) in answers.into_iter().flatten() {
-                    if let Ok((token, _)) = &attempt {
-                        match &mut claim.history {
-                            Some(history) => history.add(quote.campaign, self.topology.clock.now_ms()),
-                            None => self.cell_of(&quote).iter().for_each(|cell| self.count_for_cap(cell, token)),
-                        }
-                    }
-                    attempts.push(((position, quote), attempt));
-                }
-            }
-            for (quote, attempt) in attempts {
-                room -= usize::from(attempt.is_ok());
+            for ((position, quote), attempt) in self.attempt_each(claim, std::mem::take(&mut open), deadline).await {
                 match attempt {
-                    Ok(claimed) => decide(quote, Ok(claimed)),
-                    Err(ClaimRefused::Final(status)) => decide(quote, Err(status)),
-                    Err(ClaimRefused::NotYet) => open.push(quote),
+                    Ok(token) => results[position] = Ok(token),
+                    Err(ClaimRefused::Final(status)) => results[position] = Err(status),
+                    Err(ClaimRefused::NotYet) => open.push((position, quote)),
                 }
-            }
-            let free = (room - open.len()).min(surplus.len());
-            open.extend(surplus.drain(..free));
-            if free > 0 && Instant::now() < deadline {
-                continue;
             }
             if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
                 break;
@@ -176,21 +84,48 @@ impl Router {
             in_line.extend(open.iter().filter_map(|(_, quote)| self.cell_of(quote)).map(WaitingClaim::new));
             backoff.sleep().await;
         }
-        for (position, quote) in open {
-            self.cell_of(&quote).inspect(|cell| cell.claim_timed_out(self.topology.clock.monotonic_ms()));
-            decide((position, quote), Err(ClaimStatus::Unavailable));
+        for (_, quote) in open {
+            if let Some(cell) = self.cell_of(&quote) {
+                cell.claim_timed_out(self.topology.clock.monotonic_ms());
+            }
         }
-        surplus
+        results
     }
 
-    /// The most placements that a claim may make, and the status of the quotes beyond them.
-    fn room_for(&self, request: &v1::ClaimRequest) -> (usize, ClaimStatus) {
-        let settings = &self.settings.load().settings;
-        let of_listener = listener_room(settings.listener_cap, request.promoted_recently);
-        match slate_placements(request.slate_size, settings.promoted_share) {
-            Some(of_slate) if of_slate <= of_listener => (of_slate, ClaimStatus::PromotedShare),
-            _ => (of_listener, ClaimStatus::ListenerCap),
+    /// Makes one attempt for each quote on this node, and one at its leader if this node has no token.
+    async fn attempt_each<'a>(
+        &self,
+        claim: &mut Claim,
+        open: Vec<Open<'a>>,
+        deadline: Instant,
+    ) -> Vec<(Open<'a>, Result<Token, ClaimRefused>)> {
+        let mut at_leaders: BTreeMap<NodeId, Vec<Open>> = BTreeMap::new();
+        let mut attempts = Vec::with_capacity(open.len());
+        for (position, quote) in open {
+            let attempt = self.claim_here(&quote, claim);
+            if matches!(attempt, Err(ClaimRefused::NotYet))
+                && Instant::now() < deadline
+                && let Some(leader) = self.topology.remote_leader(self.topology.host.shard_of(quote.campaign))
+            {
+                at_leaders.entry(leader).or_default().push((position, quote));
+            } else {
+                attempts.push(((position, quote), attempt));
+            }
         }
+        let calls = at_leaders.into_iter().map(|(node, quotes)| self.claim_at(node, claim, quotes, deadline));
+        // Boxed, so that claims without a remote part have small futures.
+        let answers = Box::pin(join_all(calls)).await;
+        for ((position, quote), attempt) in answers.into_iter().flatten() {
+            if let Ok(token) = &attempt {
+                if let Some(history) = &mut claim.history {
+                    history.add(quote.campaign, self.topology.clock.now_ms());
+                } else if let Some(cell) = self.cell_of(&quote) {
+                    self.count_for_cap(&cell, token);
+                }
+            }
+            attempts.push(((position, quote), attempt));
+        }
+        attempts
     }
 
     /// Makes one attempt for each quote that another node could not claim by itself.
@@ -198,18 +133,28 @@ impl Router {
         let peer::TakeRequest { hold_out, hold_out_share, hold_ms, .. } = *request;
         let measures_lift = hold_out || request.measures_lift;
         let options = ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, for_peer: true };
-        let mut claim = Claim { options, history: history_from_peer(request), signed: &request.quotes };
-        let mut attempt = |quote| self.claim_here(&self.open_quote(quote).map_err(ClaimRefused::Final)?, &mut claim);
-        let answers = request.quotes.iter().map(|quote| match attempt(quote) {
-            Ok((token, campaign)) => peer::Taken { campaign, ..token.for_peer() },
-            Err(ClaimRefused::Final(status)) => peer::Taken { claim_status: status.into(), ..peer::Taken::default() },
-            Err(ClaimRefused::NotYet) => peer::Taken::default(),
-        });
-        answers.collect()
+        let mut claim = Claim { options, history: history_from_peer(request) };
+        let mut answers = Vec::with_capacity(request.quotes.len());
+        for signed in &request.quotes {
+            let quote = self.open_quote(signed).map_err(ClaimRefused::Final);
+            let attempt = quote.and_then(|quote| Ok((self.claim_here(&quote, &mut claim)?, self.cell_of(&quote))));
+            answers.push(match attempt {
+                Ok((token, cell)) => {
+                    // A node of feature level 8 may not know the campaign's name.
+                    let campaign = cell.map(|cell| String::from(&*cell.view().settings.name)).unwrap_or_default();
+                    peer::Taken { campaign, ..token.for_peer() }
+                }
+                Err(ClaimRefused::Final(status)) => {
+                    peer::Taken { claim_status: status.into(), ..peer::Taken::default() }
+                }
+                Err(ClaimRefused::NotYet) => peer::Taken::default(),
+            });
+        }
+        answers
     }
 
     /// Makes one attempt with this node's cell, if the track may still be promoted.
-    fn claim_here(&self, quote: &Quote, claim: &mut Claim) -> Result<Claimed, ClaimRefused> {
+    fn claim_here(&self, quote: &Quote, claim: &mut Claim) -> Result<Token, ClaimRefused> {
         let track = track_key(quote.track_id);
         if self.blocked.hashes().contains(&track) {
             return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
@@ -223,7 +168,7 @@ impl Router {
         if self.blocked.of_owners().as_ref().is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track)) {
             return Err(ClaimRefused::Final(ClaimStatus::NotRunning));
         }
-        Ok((self.claim_from(&cell, quote, claim)?, String::from(&*cell.view().settings.name)))
+        self.claim_from(&cell, quote, claim)
     }
 
     /// Makes one attempt with the cell that has made the bid.
@@ -231,7 +176,7 @@ impl Router {
         let Quote { surface, arm, .. } = *quote;
         let options = claim.options;
         let track = track_key(quote.track_id);
-        // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the offer.
+        // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the bid.
         let query = self.score_query(quote.listener, 0, &quote.market);
         let query = ScoreQuery { history: claim.history.as_ref(), ..query };
         let awaits_allowance = || {
@@ -293,16 +238,14 @@ impl Router {
     async fn claim_at<'a>(
         &self,
         node: NodeId,
-        claim: &Claim<'_>,
+        claim: &Claim,
         quotes: Vec<Open<'a>>,
         deadline: Instant,
-    ) -> Vec<(Open<'a>, Result<Claimed, ClaimRefused>)> {
-        let signed =
-            |(position, quote): &Open| claim.signed.get(*position).cloned().unwrap_or_else(|| self.sign(quote));
+    ) -> Vec<(Open<'a>, Result<Token, ClaimRefused>)> {
         let ClaimOptions { hold_out, measures_lift, hold_out_share, hold_ms, .. } = claim.options;
         let campaigns = quotes.iter().map(|(_, quote)| quote.campaign);
         let mut call = peer::TakeRequest {
-            quotes: quotes.iter().map(signed).collect(),
+            quotes: quotes.iter().map(|(_, quote)| self.sign(quote)).collect(),
             hold_out,
             measures_lift,
             hold_out_share,
@@ -316,43 +259,14 @@ impl Router {
         carried.apply(response.as_mut());
         let mut answers = response.unwrap_or_default().taken.into_iter();
         let attempt = |answer: Option<peer::Taken>| {
-            let mut answer = answer.ok_or(ClaimRefused::Final(ClaimStatus::Unavailable))?;
+            let answer = answer.ok_or(ClaimRefused::Final(ClaimStatus::Unavailable))?;
             let refused = match ClaimStatus::try_from(answer.claim_status) {
                 Ok(ClaimStatus::Unspecified) => ClaimRefused::NotYet,
                 Ok(ClaimStatus::Placed) | Err(_) => ClaimRefused::Final(ClaimStatus::Unavailable),
                 Ok(status) => ClaimRefused::Final(status),
             };
-            let campaign = std::mem::take(&mut answer.campaign);
-            Ok((Token::from_peer(answer).ok_or(refused)?, campaign))
+            Token::from_peer(answer).ok_or(refused)
         };
         quotes.into_iter().map(|quote| (quote, attempt(answers.next()))).collect()
     }
-}
-
-fn placed(quote: &Quote, hold_out: bool, (token, campaign): Claimed) -> v1::ClaimResult {
-    let placement = token.into_placement(quote.track_id, campaign, quote.score.into(), hold_out);
-    v1::ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), detail: String::new() }
-}
-
-fn refused(status: ClaimStatus) -> v1::ClaimResult {
-    let detail = match status {
-        ClaimStatus::Unspecified | ClaimStatus::Placed => unreachable!("a refusal has a reason"),
-        ClaimStatus::Expired => "the quote is older than 30 seconds; score again",
-        ClaimStatus::InvalidQuote => "this is not the quote of an offer, or it is damaged",
-        ClaimStatus::OtherCluster => {
-            "another cluster issued the quote, or this cluster was restored from a backup since"
-        }
-        ClaimStatus::CampaignChanged => "the campaign was edited after the offer; score again",
-        ClaimStatus::NotRunning => {
-            "the campaign is paused, ended or deleted, its flight is over, or the track is blocked"
-        }
-        ClaimStatus::FrequencyCap => "the listener has reached the campaign's frequency cap",
-        ClaimStatus::NoBudget => {
-            "other placements have taken what the campaign's budget, daily cap or plan allowed at the offer"
-        }
-        ClaimStatus::Unavailable => "no token could be issued before the deadline",
-        ClaimStatus::PromotedShare => "the slate already has the cluster's share of promoted tracks",
-        ClaimStatus::ListenerCap => "the listener has had the most promoted tracks that the cluster allows",
-    };
-    v1::ClaimResult { status: status.into(), placement: None, detail: detail.into() }
 }

@@ -3,13 +3,12 @@
 mod claim;
 mod for_peers;
 mod history;
-mod log_records;
+
 mod mint;
 mod quotes;
 
 pub(crate) use self::{
     claim::{Claim, ClaimOptions},
     history::history_of,
-    log_records::offer_id,
     mint::Token,
 };

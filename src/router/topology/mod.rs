@@ -28,13 +28,13 @@ use andante_cluster::{NodeId, ShardId, env::Clock, host::Host};
 use futures::future::join_all;
 use tokio::time::Instant;
 
-pub(crate) use self::{
-    catalog::TrackEntries,
-    shards::{Route, ShardSet, Shards},
-};
 pub use self::{
     catalog::{Catalog, Entry},
     follow::start as follow,
+};
+pub(crate) use self::{
+    catalog::{CatalogRef, TrackEntries},
+    shards::{Route, ShardSet, Shards},
 };
 use self::{clocks::Witnesses, watch::Watchers, watching::Watching};
 use crate::peer::{

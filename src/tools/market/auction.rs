@@ -26,6 +26,28 @@ impl Field {
         let is_barred = &|_, _: &Cell| false;
         AuctionRequest { query, organic, tracks, relevances, room, is_barred, explains: false }
     }
+
+    /// Asks the cells for their bids on the candidates that a ranker's model may add.
+    fn bid_without_cutoff(&self, auction: &mut Auction, query: &ScoreQuery) {
+        for (position, cells) in (0..).zip(&self.cells) {
+            let candidate = (self.tracks[position as usize], self.relevances[position as usize]);
+            if self.organic.plays_anyway(position, candidate.1) || self.organic.is_left_out(position) {
+                continue;
+            }
+            for (entry, cell) in (0..).zip(cells) {
+                let _why_not = auction.bid(query, cell, (position, entry), candidate);
+            }
+        }
+    }
+
+    /// The scores and the protected candidates, as `GetScores` returns them.
+    pub(super) fn scores(&self, auction: &Auction, query: &ScoreQuery) -> (Vec<f64>, Vec<u32>) {
+        let query = &ScoreQuery { is_dry_run: true, ..*query };
+        let mut auction = auction.without_cutoff();
+        self.bid_without_cutoff(&mut auction, query);
+        let protected = auction.protected(&self.request(query), |candidate| &self.cells[candidate as usize]);
+        (auction.scores(self.tracks.len()), protected)
+    }
 }
 
 /// An auction with its latest contest.
@@ -39,7 +61,7 @@ pub(super) struct SlateAuction {
 
 impl SlateAuction {
     /// Collects the bids, and holds the first contest.
-    pub(super) fn open(mut auction: Auction, field: Field, query: &ScoreQuery) -> Self {
+    pub(super) fn open(mut auction: Auction, mut field: Field, proposal: Option<Vec<u32>>, query: &ScoreQuery) -> Self {
         for (position, cells) in (0..).zip(&field.cells) {
             let track = field.tracks[position as usize];
             let relevance = field.relevances[position as usize];
@@ -50,6 +72,11 @@ impl SlateAuction {
                     let _why_not = auction.bid(query, cell, (position, entry), (track, relevance));
                 }
             }
+        }
+        if let Some(proposal) = proposal {
+            auction = auction.expect(&field.request(query), |candidate| &field.cells[candidate as usize]);
+            field.organic.propose(proposal, &field.relevances, |candidate| !field.cells[candidate as usize].is_empty());
+            field.bid_without_cutoff(&mut auction, query);
         }
         let awarded = auction.contest(&field.request(query), |candidate| &field.cells[candidate as usize]);
         Self { field, auction, awarded, refused: Vec::new() }

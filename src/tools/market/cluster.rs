@@ -264,7 +264,7 @@ impl Cluster {
         self.exchange
     }
 
-    /// Makes one attempt to claim an offer at this node. Like the router, it asks the leader if the node has no token.
+    /// Makes one attempt to get a token at this node. Like the router, it asks the leader if the node has no token.
     pub(super) fn claim(&mut self, node: usize, campaign: usize, query: &ScoreQuery) -> Result<Taken, ClaimRefused> {
         let awaits =
             |cell: &Cell, state: &CampaignState| cell.awaits_allowance(state, holder(LEADER, 0).node_id, query.now_ms);

@@ -6,7 +6,7 @@
 //!   `survey` draws the campaigns.
 //! - `situation` makes labels and rankers depart from the ideal.
 //! - `shocks` disturb requests and reports after a calm `history`, and `resilience` judges the result.
-//! - `visit` is the caller's side: it builds slates from the candidates and the offers.
+//! - `visit` is the caller's side: it builds slates from the candidates. A `final_stage` is a caller's own model.
 //! - `offline` plays them in simulated time, on the `cluster` and the `auction` that stand in for the nodes.
 //! - `record` holds what the callers saw, and `report` sums it up. `allocation` compares the slates with those without
 //!   promotion, and with the `optimum`. `sweep` compares several limits on listener cost.
@@ -14,6 +14,7 @@
 mod allocation;
 mod auction;
 mod cluster;
+mod final_stage;
 mod history;
 mod offline;
 mod optimum;
@@ -111,6 +112,8 @@ pub struct Options {
     pub protects_rivals: bool,
     /// How labels or rankers depart from the ideal.
     pub situation: Option<Situation>,
+    /// Whether rankers with a final stage send its finished slate, instead of giving it the scores.
+    pub calls_last: bool,
     /// What disturbs the market. Its budgets then need at most a quarter of their opportunities.
     pub shocks: Option<Shocks>,
     /// The share of the artists that are opted in, in an offline cluster. An artist has five tracks.
@@ -178,6 +181,7 @@ impl Default for Options {
             displaced_share_limit: DISPLACED_SHARE_DEFAULT,
             protects_rivals: true,
             situation: None,
+            calls_last: false,
             shocks: None,
             demand: 1.0,
             daily_cap: None,

@@ -12,7 +12,7 @@ use andante_actor::{
 use andante_api::v1::ClaimStatus;
 use andante_campaign::{
     guardrails::History,
-    listener_cost::{CostMeter, Limits, Usage},
+    listener_cost::{CostMeter, Limits},
     markets::typical_shape,
     merge::{Bid, chance},
     proto::Kind,
@@ -23,9 +23,10 @@ use andante_campaign::{
 };
 
 use super::{
-    KnownWeek, OptIns, Options, Report, START_MS, Situation,
+    KnownWeek, OptIns, Options, Report, START_MS,
     auction::{Field, SlateAuction},
     cluster::{Cluster, Placed},
+    final_stage::FinalStage,
     history,
     record::{Placement, Record},
     visit::{Candidate, Slate, Visit},
@@ -76,8 +77,6 @@ struct Market<'a> {
 struct Source {
     scale: SourceScale,
     meter: CostMeter,
-    /// What the ranker will report with its next request.
-    usage: Usage,
 }
 
 /// A slate that a caller is building.
@@ -90,11 +89,10 @@ struct Draft {
     history: Option<History>,
     /// The relevance that has the value 1 in the record.
     unit: f64,
-    /// The offers that are still to be claimed, and their places in the lines of their cells. An offer names its campaign
-    /// by position.
+    /// The winners that still need a token, and their places in the lines of their cells. A winner names its campaign by
+    /// position.
     claims: Vec<(Bid, Option<WaitingClaim>)>,
-    /// The offers of the reply and the cost that the node has computed for them, if the ranker reports its usage.
-    offered: Option<(usize, f64)>,
+
     /// The placements so far, each with its token and its time.
     placed: Vec<(Bid, Taken, u64)>,
     /// The auction, once the request is scored.
@@ -204,8 +202,8 @@ impl<'a> Market<'a> {
     /// next one is scored at once.
     fn proceed(&mut self, mut draft: Draft, now_ms: u64) {
         loop {
-            for (offer, _in_line) in std::mem::take(&mut draft.claims) {
-                self.claim(&mut draft, offer, now_ms);
+            for (winner, _in_line) in std::mem::take(&mut draft.claims) {
+                self.claim(&mut draft, winner, now_ms);
             }
             if !draft.claims.is_empty() {
                 if self.waiting.is_empty() {
@@ -213,25 +211,13 @@ impl<'a> Market<'a> {
                 }
                 return self.waiting.push(draft);
             }
-            if !self.has_selective_rankers() {
-                if self.contest_again(&mut draft) {
-                    continue;
-                }
-                self.measure(&mut draft);
-                self.release_surplus(&mut draft, now_ms);
+            if self.contest_again(&mut draft) {
+                continue;
             }
+            self.measure(&mut draft);
+            self.release_surplus(&mut draft, now_ms);
             let slate = self.finish(&draft);
-            let Draft { visit, source, offered, .. } = draft;
-            if let Some((offers, offered_cost)) = offered {
-                let request = &visit.request;
-                let usage = &mut self.sources.entry(source).or_default().usage;
-                let organic = request.slate(self.world.slate_length(), []);
-                usage.offers += offers as f64;
-                usage.offered_cost += offered_cost;
-                usage.used += slate.tracks.iter().filter(|at| !organic.contains(at)).count() as f64;
-                usage.used_cost += request.cost(&organic, &slate.tracks);
-            }
-            let Some(mut visit) = self.record.hearing.slate(visit, &slate) else { return };
+            let Some(mut visit) = self.record.hearing.slate(draft.visit, &slate) else { return };
             visit.request.now_ms = now_ms;
             draft = self.serve(visit);
         }
@@ -263,8 +249,7 @@ impl<'a> Market<'a> {
         let (claims, placed) = Default::default();
         let stored = || self.histories.get(&request.listener).cloned().unwrap_or_default();
         let history = self.options.sends_history.then(stored);
-        let mut draft =
-            Draft { visit, node, source, query, history, unit, claims, offered: None, placed, auction: None };
+        let mut draft = Draft { visit, node, source, query, history, unit, claims, placed, auction: None };
         self.score(&mut draft);
         draft
     }
@@ -301,24 +286,22 @@ impl<'a> Market<'a> {
             organic,
             relevances,
         };
-        let auction = SlateAuction::open(auction, field, &draft.query_at(draft.query.now_ms));
+        let query = draft.query_at(draft.query.now_ms);
+        let proposal = self.proposing_stage().map(|stage| {
+            let (scores, protected) = field.scores(&auction, &query);
+            stage.slate(request, field.organic.length(), &scores, &protected)
+        });
+        // A recorded request can have too few candidates for a proposal.
+        let proposal = proposal.filter(|proposal| proposal.len() == field.organic.length());
+        let auction = SlateAuction::open(auction, field, proposal, &query);
         let winners = auction.winners().to_vec();
         draft.auction = Some(auction);
-        if !self.has_selective_rankers() {
-            return self.ask_for_tokens(draft, &winners);
-        }
-        self.measure(draft);
-        for offer in winners.iter().map(|winner| self.by_position(winner)) {
-            self.cluster.cell(node, offer.campaign as usize).traffic().offered();
-            if !Situation::SelectiveRankers.rejects(draft.query.seed, offer.candidate) {
-                draft.claims.push((offer, None));
-            }
-        }
+        self.ask_for_tokens(draft, &winners);
     }
 
-    /// Whether the rankers choose among offers. Otherwise a node finishes each slate .
-    fn has_selective_rankers(&self) -> bool {
-        self.options.situation == Some(Situation::SelectiveRankers)
+    /// The rankers' model, if it gets the scores and makes proposals.
+    fn proposing_stage(&self) -> Option<FinalStage> {
+        if self.options.calls_last { None } else { self.world.final_stage() }
     }
 
     /// The same bid, with the position of its campaign instead of its key.
@@ -326,7 +309,7 @@ impl<'a> Market<'a> {
         Bid { campaign: self.cluster.position(bid.campaign) as u64, ..*bid }
     }
 
-    /// Begins the claims of a finished slate.
+    /// Begins the claims of a slate.
     fn ask_for_tokens(&mut self, draft: &mut Draft, winners: &[Bid]) {
         for winner in winners {
             draft.auction.iter_mut().for_each(|auction| auction.count_waiting(&draft.query, winner));
@@ -349,15 +332,10 @@ impl<'a> Market<'a> {
     /// Concludes the auction, and gives its slate to the node's meter.
     fn measure(&mut self, draft: &mut Draft) {
         let Some(auction) = &mut draft.auction else { return };
-        let mut cost = auction.conclude(&draft.query);
-        let reports_usage = self.has_selective_rankers();
-        let source = self.sources.entry(draft.source).or_default();
-        if reports_usage {
-            cost.usage = Some(std::mem::take(&mut source.usage));
-            draft.offered = Some((auction.winners().len(), cost.cost));
-        }
+        let cost = auction.conclude(&draft.query);
+        self.sources.entry(draft.source).or_default().meter.observe(cost, draft.query.monotonic_ms);
         self.opt_in_costs += cost.opt_ins.cost;
-        self.measured = (self.measured.0 + 1, self.measured.1 + source.meter.observe(cost, draft.query.monotonic_ms));
+        self.measured = (self.measured.0 + 1, self.measured.1 + cost.cost);
     }
 
     /// Releases the tokens of winners that have lost a later contest.
@@ -389,12 +367,12 @@ impl<'a> Market<'a> {
         draft.placed.push(placed);
     }
 
-    /// Makes one attempt to claim an offer, or a winner of a finished slate.
-    fn claim(&mut self, draft: &mut Draft, offer: Bid, now_ms: u64) {
-        let cell = self.cluster.cell(draft.node, offer.campaign as usize).clone();
-        let refusal = match self.cluster.claim(draft.node, offer.campaign as usize, &draft.query_at(now_ms)) {
+    /// Makes one attempt to get a winner's token.
+    fn claim(&mut self, draft: &mut Draft, winner: Bid, now_ms: u64) {
+        let cell = self.cluster.cell(draft.node, winner.campaign as usize).clone();
+        let refusal = match self.cluster.claim(draft.node, winner.campaign as usize, &draft.query_at(now_ms)) {
             Ok(token) => {
-                self.place(draft, (offer, token, now_ms));
+                self.place(draft, (winner, token, now_ms));
                 None
             }
             Err(ClaimRefused::Final(status)) => Some(status),
@@ -402,13 +380,13 @@ impl<'a> Market<'a> {
                 cell.claim_timed_out(now_ms);
                 Some(ClaimStatus::Unavailable)
             }
-            Err(ClaimRefused::NotYet) => return draft.claims.push((offer, Some(WaitingClaim::new(cell)))),
+            Err(ClaimRefused::NotYet) => return draft.claims.push((winner, Some(WaitingClaim::new(cell)))),
         };
-        if let Some(auction) = draft.auction.as_mut().filter(|_| !self.has_selective_rankers()) {
+        if let Some(auction) = &mut draft.auction {
             let is_capped = refusal == Some(ClaimStatus::FrequencyCap);
             auction.refused.extend(refusal.map(|_| Refused { campaign: cell.key, is_capped }));
-            if !is_capped {
-                cell.traffic().offered_in_slate();
+            if !is_capped && self.proposing_stage().is_none() {
+                cell.traffic().expect_placement();
             }
         }
     }
@@ -416,13 +394,13 @@ impl<'a> Market<'a> {
     /// Builds the slate whose claims are all decided, counts its placements and schedules their outcomes.
     fn finish(&mut self, draft: &Draft) -> Slate {
         let request = &draft.visit.request;
-        let played: Vec<Bid> = draft.placed.iter().map(|(offer, ..)| *offer).collect();
+        let played: Vec<Bid> = draft.placed.iter().map(|(winner, ..)| *winner).collect();
         let tracks = draft.auction.as_ref().expect("the request is scored").slate(&played);
         let mut paid = Vec::new();
-        for &(offer, token, at_ms) in &draft.placed {
-            let campaign = offer.campaign as usize;
-            let candidate = request.candidates[offer.candidate as usize];
-            let is_unheard = tracks.iter().skip(draft.visit.patience).any(|at| *at == offer.candidate);
+        for &(winner, token, at_ms) in &draft.placed {
+            let campaign = winner.campaign as usize;
+            let candidate = request.candidates[winner.candidate as usize];
+            let is_unheard = tracks.iter().skip(draft.visit.patience).any(|at| *at == winner.candidate);
             let mut fate = if is_unheard { Some(Fate::UNHEARD) } else { self.world.fate(request.number, candidate) };
             if let Some(shocks) = &self.options.shocks {
                 let placed_ms = at_ms - self.world.start_ms;
@@ -431,14 +409,14 @@ impl<'a> Market<'a> {
             if campaign < self.world.campaigns.len() {
                 let value = candidate.relevance / draft.unit;
                 self.record.placement(campaign, Placement { at_ms, value, price_micros: token.price_micros, fate });
-                paid.push((offer.candidate, campaign));
+                paid.push((winner.candidate, campaign));
             }
             if draft.history.is_some() && fate.is_none_or(|fate| fate.kind != Kind::NotUsed) {
                 let key = self.cluster.cell(draft.node, campaign).key;
                 self.histories.entry(request.listener).or_default().add(key, at_ms);
             }
             if let Some(fate) = fate.filter(|fate| fate.delay_ms != Fate::LOST_MS) {
-                self.cluster.report_at(at_ms + fate.delay_ms, self.token_of(draft, (offer, token, at_ms)), fate);
+                self.cluster.report_at(at_ms + fate.delay_ms, self.token_of(draft, (winner, token, at_ms)), fate);
             }
         }
         Slate { tracks, paid }

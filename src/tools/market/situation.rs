@@ -2,7 +2,7 @@
 
 use andante_campaign::proto::Spec;
 
-use super::visit::Request;
+use super::{final_stage::FinalStage, visit::Request};
 use crate::chance::uniform;
 
 /// The most played tracks that a thrifty label books, and the tracks of each campaign if it splits them.
@@ -17,13 +17,11 @@ const CATALOGUES: usize = 20;
 const CATALOGUE_PLAYS: u64 = 100;
 /// A flat scale has the usual relevances to this power.
 const FLAT_POWER: f64 = 0.1;
-/// The share of the offers that a selective ranker uses.
-const USED_OFFERS: f64 = 0.5;
 /// The chance that a listener who may leave goes on to the next track. Half of them then hear 17 tracks.
 const STAYS: f64 = 0.96;
 
 /// Salts of chance.
-const OFFER: u64 = 0x0ff;
+
 const LEAVE: u64 = 0x1ea;
 
 /// A situation that a market can play.
@@ -39,8 +37,10 @@ pub enum Situation {
     FlatScale,
     /// Half of the listeners have a second ranking model, with such a flat scale.
     MixedModels,
-    /// A rule of the rankers, such as one track for each artist, rejects half of the offers, and they report that.
-    SelectiveRankers,
+    /// The rankers' own model gets the scores, and multiplies each relevance by noise of 25 %.
+    NoisyModel,
+    /// The rankers' own model gets the scores, and trades relevance against variety of artists.
+    VariedModel,
     /// After each track, one listener in 25 leaves without hearing the rest of the slate.
     LeavingListeners,
 }
@@ -97,8 +97,11 @@ impl Situation {
         }
     }
 
-    /// Whether the ranker's own rule rejects the offer for a candidate. `seed` is that of the request.
-    pub(super) fn rejects(self, seed: u64, candidate: u32) -> bool {
-        self == Self::SelectiveRankers && uniform(seed, candidate.into(), OFFER) >= USED_OFFERS
+    pub(super) fn final_stage(self) -> Option<FinalStage> {
+        match self {
+            Self::NoisyModel => Some(FinalStage::Noise),
+            Self::VariedModel => Some(FinalStage::Variety),
+            _ => None,
+        }
     }
 }

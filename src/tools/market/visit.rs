@@ -26,6 +26,8 @@ pub(super) struct Request {
     pub(super) candidates: Vec<Candidate>,
     /// Whether the first candidates are the caller's own slate.
     pub(super) is_own: bool,
+    /// Whether a model has chosen that slate as a whole.
+    pub(super) has_final_stage: bool,
     /// The places of the slate that belong to pinned tracks. Those are not among the candidates.
     pub(super) pinned: usize,
 }
@@ -64,9 +66,12 @@ impl Request {
         slate::best(self.relevances(), length, boosts)
     }
 
-    /// The listener cost of a slate. In an own slate, a more relevant track makes up for no other exchange.
+    /// The listener cost of a slate. In an own slate without a final stage, a more relevant track makes up for no other exchange.
     pub(super) fn cost(&self, organic: &[u32], tracks: &[u32]) -> f64 {
         let relevance = |at: u32| self.candidates[at as usize].relevance;
+        if self.has_final_stage {
+            return slate::listener_cost(organic, tracks, relevance).max(0.0);
+        }
         let whole: f64 = organic.iter().copied().map(relevance).sum();
         if !self.is_own || whole == 0.0 {
             return slate::listener_cost(organic, tracks, relevance);

@@ -15,6 +15,7 @@ use anyhow::ensure;
 
 use super::{
     DAY_MS, Options, Reports,
+    final_stage::FinalStage,
     survey::{self, Popularity},
     visit::{Candidate, Request, Visit},
 };
@@ -405,12 +406,12 @@ impl World {
     /// What callers tell the cluster about their slates.
     pub(super) fn slate_rule(&self) -> SlateRule {
         let Options { organic_depth, own_slates, .. } = self.options;
-        SlateRule {
-            length: self.slate_length(),
-            cutoff: 0.0,
-            organic_depth: organic_depth as usize,
-            is_own: own_slates,
-        }
+        let is_own = own_slates || self.final_stage().is_some();
+        SlateRule { length: self.slate_length(), organic_depth: organic_depth as usize, is_own }
+    }
+
+    pub(super) fn final_stage(&self) -> Option<FinalStage> {
+        self.options.situation?.final_stage()
     }
 
     /// The campaigns that contain a track, are in their flight and target the request.
@@ -557,6 +558,10 @@ impl World {
             request.candidates.iter_mut().for_each(|candidate| candidate.relevance *= self.options.listener_scale);
         }
         self.options.situation.inspect(|situation| situation.rescale(&mut request));
+        if let Some(stage) = self.final_stage() {
+            let length = self.slate_length() - request.pinned;
+            stage.apply(&mut request, length, self.options.seed);
+        }
         request
     }
 

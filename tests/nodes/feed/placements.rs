@@ -22,22 +22,11 @@ async fn a_day_later(served: &Served, clock: &Moved) {
     }
 }
 
-/// Gets an offer for a listener and claims it. Returns the quote and the placement.
-async fn claim(served: &Served, campaign: &str, listener: &str, claim: v1::ClaimRequest) -> (Vec<u8>, v1::Placement) {
-    let router = served.node.router();
-    let deadline = Instant::now() + TIMEOUT;
-    let track = format!("track-{campaign}");
-    let request = v1::ScoreRequest { listener_id: listener.into(), arm: 7, ..score_request(&track) };
-    loop {
-        assert!(Instant::now() < deadline, "there was no placement");
-        if let Some(v1::Offer { quote, .. }) = router.score(&request, deadline).await.offers.pop() {
-            let claim = v1::ClaimRequest { quotes: vec![quote.clone()], ..claim.clone() };
-            if let Some(placement) = router.claim(&claim, deadline).await.remove(0).placement {
-                return (quote, placement);
-            }
-        }
-        wait_a_moment().await;
-    }
+/// Gets a placement for a listener. `group` says whether the listener is held out, and which share of listeners is.
+async fn place(served: &Served, campaign: &str, listener: &str, group: (bool, f64)) -> v1::Placement {
+    let request = v1::BuildSlateRequest { arm: 7, ..slates::request_of(listener, &format!("track-{campaign}")) };
+    slates::place(&served.node, &v1::BuildSlateRequest { hold_out: Some(group.0), hold_out_share: group.1, ..request })
+        .await
 }
 
 async fn reverse_by_id(client: &Client, ids: &[&str]) -> Vec<ReversalStatus> {
@@ -58,8 +47,7 @@ async fn one_id_names_a_placement_everywhere_and_reverses_only_its_own_play_on_i
     create_reader(&client, "r").await;
     let mut log = client.watch_decisions(v1::WatchDecisionsRequest { reader: "r".into(), sample_share: 1.0 });
     log.next().await.expect("starts");
-    let measured = v1::ClaimRequest { hold_out_share: 0.1, ..Default::default() };
-    let claimed = claim(&served, "a", "anna", measured).await.1;
+    let claimed = place(&served, "a", "anna", (false, 0.1)).await;
     let plain = served.place("track-a").await;
     let id = &*claimed.placement_id;
     let unplayed = served.place("track-a").await;
@@ -163,10 +151,8 @@ async fn only_a_look_up_links_a_listener_with_rows_and_a_reader_can_do_without()
     served.create(eager("a", 0)).await;
     create_reader(&client, "all").await;
     create_reader(&client, "anonymous").await;
-    let (quote, placement) = claim(&served, "a", "anna", v1::ClaimRequest::default()).await;
-    for signed in [&quote, &placement.token] {
-        assert!(!signed.windows(8).any(|bytes| bytes == listener_hash("anna").to_be_bytes()));
-    }
+    let placement = place(&served, "a", "anna", (false, 0.0)).await;
+    assert!(!placement.token.windows(8).any(|bytes| bytes == listener_hash("anna").to_be_bytes()));
     report(&served, &placement.token).await;
 
     let found = client.look_up_listeners(&["anna".into(), "ben".into()]).await.expect("looks up");
@@ -198,8 +184,7 @@ async fn reports_that_all_come_a_day_late_give_the_same_lift_within_a_late_windo
         // Of each group of 100, 60 promoted and 30 held-out listeners stream the track.
         for number in 0..200 {
             let hold_out = number % 2 == 1;
-            let terms = v1::ClaimRequest { hold_out, hold_out_share: 0.5, ..Default::default() };
-            let token = claim(&served, name, &format!("l-{number}"), terms).await.1.token;
+            let token = place(&served, name, &format!("l-{number}"), (hold_out, 0.5)).await.token;
             let stream_ms = if number < if hold_out { 60 } else { 120 } { 187_000 } else { 5_000 };
             events.push(v1::OutcomeEvent { stream_ms, last: true, ..streamed(&token).events.remove(0) });
         }

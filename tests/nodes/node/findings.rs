@@ -277,7 +277,8 @@ async fn the_unissued_tokens_of_a_crashed_node_are_no_missing_reports() {
         fixture.create(proto::Spec { end_ms, budget_micros: 1 << 44, ..fixture::spec(name) }).await;
     }
     for _ in 0..500 {
-        fixture.score(&fixture::request("track-a").into_score_request()).await;
+        // The ranker's model never follows a score, so no token of the allowances is issued.
+        slates::finish(&fixture.node, &fixture::request("track-a"), &[0, 1, 2, 3, 4]).await;
         wait_a_moment().await;
     }
     let fixture = fixture.crash().await;

@@ -123,10 +123,6 @@ impl Fixture {
         self.node.campaigns().set_state("", name, state, Version::ANY, self.deadline()).await
     }
 
-    pub(crate) async fn score(&self, request: &v1::ScoreRequest) -> v1::ScoreResponse {
-        self.node.router().score(request, self.deadline()).await
-    }
-
     pub(crate) async fn set_currency(&self) {
         let euro = "EUR".to_owned().try_into().expect("a currency");
         self.node
@@ -224,11 +220,6 @@ async fn try_start(stores: Arc<MemoryStores>, clock: Arc<MovedClock>, data_dir: 
 /// A returning listener's request for a slate, which this track just misses.
 pub(crate) fn request(track: &str) -> v1::BuildSlateRequest {
     v1::BuildSlateRequest { market: "DE".into(), ..slates::request_of("somebody", track) }
-}
-
-/// The same as a trial, which counts nothing.
-pub(crate) fn dry_run(track: &str) -> v1::ScoreRequest {
-    v1::ScoreRequest { dry_run: true, ..request(track).into_score_request() }
 }
 
 pub(crate) fn events(events: &[(&[u8], OutcomeKind, u64)]) -> v1::ReportRequest {

@@ -1,8 +1,9 @@
 //! What a node counts of its listeners' weeks belongs to the cluster.
 
-use andante_api::v1::ScoreRequest;
+use andante_api::v1::BuildSlateRequest;
+use andante_testkit::slates;
 
-use super::fixture::{Fixture, dry_run, request};
+use super::fixture::{Fixture, request};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -21,7 +22,7 @@ async fn requests_for_placements_are_remembered_by_market_when_their_node_is_gon
     assert!(known(&fixture).is_empty());
 
     fixture.placements(&request("track")).await;
-    fixture.score(&ScoreRequest { market: "SE".into(), ..dry_run("track") }).await;
+    slates::scores(&fixture.node, &BuildSlateRequest { market: "SE".into(), ..request("track") }).await;
     fixture.clock.pass(HOUR_MS / 2);
     let fixture = fixture.restart().await;
     assert_eq!(known(&fixture), ["DE"], "nobody asked for placements in SE");

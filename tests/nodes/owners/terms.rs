@@ -9,6 +9,7 @@ use andante_client::{Client, ClientConfig};
 use andante_rules::review::stored_settings;
 use andante_testkit::{
     served::{Served, Setup, TIMEOUT, fields, score_request, spec, why},
+    slates,
     trio::{Trio, streamed},
 };
 use andante_virtual_time::caller_env;
@@ -203,8 +204,7 @@ async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other
         operator.create(CampaignSpec { owner: owner.into(), track_ids: vec!["t".into()], ..spec(name) }).await;
     }
     let stopped = async || {
-        let request = v1::ScoreRequest { explain: true, ..score_request("t") };
-        let decisions = served.node.router().score(&request, Instant::now() + TIMEOUT).await.decisions.into_iter();
+        let decisions = slates::scores(&served.node, &score_request("t")).await.decisions.into_iter();
         decisions.filter(|one| one.reason() == DecisionReason::TrackBlocked).map(|one| one.campaign).collect::<Vec<_>>()
     };
     let block =

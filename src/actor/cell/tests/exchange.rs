@@ -146,7 +146,8 @@ fn a_cell_that_has_used_up_its_credit_asks_for_more() {
     let mut pair = Pair::refused();
     let throttle = Throttle { at_ms: 0, credit: 0.5, credit_per_ms: 0.0 };
     pair.follower.publish_weights(Weights { throttle, ..pair.follower.view().weights });
-    pair.follower.traffic().offered();
+    pair.follower.traffic().expect_placement();
+    pair.follower.traffic().won();
     assert_eq!(pair.bid(), Err(DecisionReason::Pacing));
     assert_eq!(pair.run(1_000).len(), 1);
     assert_eq!(pair.bid(), Ok(()));

@@ -270,11 +270,11 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             format!("{} of its bids meet the cap of {cap} in {}.", lost(FrequencyCap), length(spec.frequency_window_ms))
         }
     };
-    // The claim of an offer may be counted a step later than the offer, which distorts the share of a few.
+    // A token may be counted a step later than its bid, which distorts the share of a few.
     let unclaimed = if diagnosis.blocks(NotClaimed) || diagnosis.funnel.candidates_per_ms().is_some() {
-        format!("{} of its offers are not claimed.", lost(NotClaimed))
+        format!("{} of its winning bids get no placement.", lost(NotClaimed))
     } else {
-        "Its offers have only just begun.".to_owned()
+        "Its bids have only just begun.".to_owned()
     };
     let over_share =
         percent::<0>(diagnosis.funnel.lost_share(PromotedShare).max(diagnosis.funnel.lost_share(SlateFull)));

@@ -257,11 +257,11 @@ mod tests {
     fn what_is_not_in_the_table_needs_a_token_but_health_does_not() {
         let rules = Rules::new();
         let needs = |path: &str| rules.needs(path).1;
-        assert_eq!(needs("/andante.v1.ScoreService/Score"), Needs::Role(Role::Score));
+        assert_eq!(needs("/andante.v1.SlateService/GetScores"), Needs::Role(Role::Score));
         assert_eq!(needs("/andante.v1.ServerService/GetServerInfo"), Needs::Token);
         assert_eq!(needs("/grpc.health.v1.Health/Check"), Needs::Nothing);
         for path in
-            ["/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", "/andante.v1.ScoreService/score", "/", ""]
+            ["/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", "/andante.v1.SlateService/getScores", "/", ""]
         {
             assert_eq!(needs(path), Needs::Token, "{path}");
         }

@@ -34,7 +34,7 @@ use super::witness::Witness;
 use crate::node::Node;
 
 /// The deadline of a BuildSlate or Claim whose caller sets none. The call may wait some ticks for an allowance.
-const CLAIM_DEADLINE_MS: u64 = 1_000;
+const SLATE_DEADLINE_MS: u64 = 1_000;
 /// The deadline of a GetReport whose caller sets none. A report may read a million campaigns.
 const REPORT_DEADLINE_MS: u64 = 60_000;
 /// Longest deadline of Score and Claim; longer ones are cut to it, so that every request releases its memory.
@@ -187,8 +187,8 @@ impl Api {
 /// Nothing was changed, and clients try again, because the level rises as soon as the last node has started.
 fn awaits_upgrade(level: u32) -> ApiError {
     let reason = format!(
-        "the cluster has feature level {level}, and serves nothing until every node runs this program. `andante cluster \
-         status` names the nodes that it waits for"
+        "the cluster has feature level {level}, and serves nothing until every node runs this program and the upgrade is \
+         final. `andante cluster status` says what it waits for"
     );
     WriteError::Unavailable { reason, retry_after_ms: UPGRADE_RETRY_MS }.into()
 }
@@ -204,7 +204,7 @@ pub(super) fn work_for(owner: &str, caller: &Caller) {
 fn log_fields(method: Method, request_id: &str) -> Span {
     let method_name = method.name();
     match method {
-        Method::BuildSlate | Method::Score | Method::Claim | Method::Report => {
+        Method::BuildSlate | Method::GetScores | Method::FinishSlate | Method::Report => {
             tracing::debug_span!("rpc", method = method_name, request_id)
         }
         _ => tracing::info_span!("rpc", method = method_name, request_id),
@@ -228,8 +228,8 @@ impl Deadline {
         now: Instant,
     ) -> Result<Self, ApiError> {
         let (default_ms, max) = match method {
-            Method::Score => (settings.score_deadline_ms, SCORE_DEADLINE_MAX),
-            Method::BuildSlate | Method::Claim => (CLAIM_DEADLINE_MS, SCORE_DEADLINE_MAX),
+            Method::GetScores => (settings.score_deadline_ms, SCORE_DEADLINE_MAX),
+            Method::BuildSlate | Method::FinishSlate => (SLATE_DEADLINE_MS, SCORE_DEADLINE_MAX),
             // Every campaign of an import has the default for itself.
             Method::ImportCampaigns | Method::ChangeSelection => (DEADLINE_MAX.as_millis() as u64, DEADLINE_MAX),
             Method::GetReport | Method::GetLift | Method::GetOwner | Method::SetTerms => {
@@ -306,7 +306,7 @@ mod tests {
     async fn a_call_that_takes_too_long_is_answered_with_what_is_known_of_its_fate() {
         let (api, _dir) = api().await;
         let timeout = metadata(Some("20m"));
-        let read = api.answer(Method::Score, &timeout, "", |_| std::future::pending()).await;
+        let read = api.answer(Method::GetScores, &timeout, "", |_| std::future::pending()).await;
         assert_eq!(reason_of(read), (Code::DeadlineExceeded, reason::DEADLINE.into()));
         let write = api.answer(Method::Report, &timeout, "", |_| std::future::pending()).await;
         assert_eq!(reason_of(write), (Code::DeadlineExceeded, reason::UNKNOWN_FATE.into()));
@@ -315,7 +315,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_panic_in_a_handler_is_an_internal_error_and_counted() {
         let (api, _dir) = api().await;
-        let answer = api.answer(Method::Score, &metadata(None), "", |_| async { panic!("on purpose") }).await;
+        let answer = api.answer(Method::GetScores, &metadata(None), "", |_| async { panic!("on purpose") }).await;
         assert_eq!(reason_of(answer), (Code::Internal, reason::INTERNAL.into()));
         let counted = "andante_rpc_requests_total{method=\"Score\",code=\"INTERNAL\"} 1";
         assert!(api.node.metrics().encode().contains(counted));
@@ -340,7 +340,7 @@ mod tests {
 
     #[test]
     fn without_a_timeout_the_servers_default_holds() {
-        let score = total(Method::Score, None);
+        let score = total(Method::GetScores, None);
         assert!(score > Duration::from_millis(235) && score < Duration::from_millis(250), "{score:?}");
         let report = total(Method::Report, None);
         assert!(report > Duration::from_millis(4_900) && report < Duration::from_secs(5), "{report:?}");
@@ -349,14 +349,14 @@ mod tests {
     #[test]
     fn the_answer_goes_out_before_the_callers_deadline() {
         for (text, millis) in [("1m", 1), ("10m", 10), ("2S", 2_000)] {
-            assert!(total(Method::Score, Some(text)) < Duration::from_millis(millis), "{text}");
+            assert!(total(Method::GetScores, Some(text)) < Duration::from_millis(millis), "{text}");
         }
-        assert_eq!(total(Method::Score, Some("0m")), Duration::ZERO);
+        assert_eq!(total(Method::GetScores, Some("0m")), Duration::ZERO);
     }
 
     #[test]
     fn a_deadline_far_away_is_cut() {
-        assert!(total(Method::Score, Some("5H")) <= SCORE_DEADLINE_MAX);
+        assert!(total(Method::GetScores, Some("5H")) <= SCORE_DEADLINE_MAX);
         assert!(total(Method::Report, Some("5H")) <= DEADLINE_MAX);
     }
 }

@@ -1,4 +1,4 @@
-//! The codec of `ScoreService` and `FeedService`. It is faster than the generated one, which reads and writes tonic's
+//! The codec of `SlateService` and `FeedService`. It is faster than the generated one, which reads and writes tonic's
 //! buffers byte by byte and starts with 8 KB in each direction. It can also send a reply that is already encoded.
 
 use std::marker::PhantomData;

@@ -52,6 +52,8 @@ pub(super) fn check_method<B>(method: Option<Method>, request: &Request<B>) -> R
     let (service, name) = path.split_once('/').unwrap_or((path, ""));
     let text = if path == "andante.v1.OwnerService/SetCreditLimit" {
         "SetCreditLimit is gone. Set the term `credit_limit_micros` with SetTerms".to_owned()
+    } else if service == "andante.v1.ScoreService" {
+        "Score and Claim are gone. Call BuildSlate, or GetScores and FinishSlate, of andante.v1.SlateService".to_owned()
     } else if Method::SERVICES.contains(&service) {
         format!("{service} has no method {name:?}")
     } else {
@@ -101,8 +103,9 @@ mod tests {
     fn an_unknown_method_is_named() {
         let long = format!("/{}", "x".repeat(10_000));
         for (path, named) in [
-            ("/andante.v1.ScoreService/Scores", "andante.v1.ScoreService has no method \"Scores\""),
-            ("/andante.v1.ScoreService/", "andante.v1.ScoreService has no method \"\""),
+            ("/andante.v1.ScoreService/Claim", "Score and Claim are gone. Call BuildSlate"),
+            ("/andante.v1.SlateService/Scores", "andante.v1.SlateService has no method \"Scores\""),
+            ("/andante.v1.SlateService/", "andante.v1.SlateService has no method \"\""),
             ("/andante.v2.ScoreService/Score", "there is no service \"andante.v2.ScoreService\""),
             ("/andante.v1.OwnerService/SetCreditLimit", "SetCreditLimit is gone. Set the term"),
             ("/", "there is no service \"\""),
@@ -112,7 +115,7 @@ mod tests {
             assert_eq!((code, reason.as_str()), (Code::Unimplemented, reason::NO_SUCH_METHOD), "{path}");
             assert!(text.starts_with(named) && text.len() < 400, "{text}");
         }
-        assert!(check_method(Some(Method::Score), &request(Method::Score.path(), &[])).is_ok());
+        assert!(check_method(Some(Method::BuildSlate), &request(Method::BuildSlate.path(), &[])).is_ok());
         assert!(OTHERS.iter().all(|path| check_method(None, &request(path, &[])).is_ok()));
     }
 
@@ -143,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_client_that_checks_health_learns_that_it_lacks_tls() {
-        let score = Method::Score.path();
+        let score = Method::BuildSlate.path();
         for (path, expected) in [(score, Code::FailedPrecondition), (WATCH_HEALTH, Code::Unimplemented)] {
             let mut request = request(path, &[]);
             request.extensions_mut().insert(Arrival { lacks_tls: true, ..Arrival::default() });

@@ -1,5 +1,4 @@
-//! `SlateService` and `ScoreService`. They are a layer in front of the other services, so that they need no routing and can
-//! have their own codec.
+//! `SlateService`. It is a layer in front of the other services, so that it needs no routing and can have its own codec.
 
 use std::{
     sync::{Arc, LazyLock},
@@ -8,6 +7,7 @@ use std::{
 
 use andante_api::v1;
 use andante_base::{
+    feature,
     funnel::{Counts, Step},
     rpc::{Method, Pool},
     work::Refused,
@@ -15,7 +15,7 @@ use andante_base::{
 use andante_campaign::{spec::is_surface, token::surface_hash};
 use andante_management::{ReadError, requests::error::ApiError};
 use andante_router::{
-    ScoreCall, SlateCall,
+    FinishCall, ScoresCall, SlateCall,
     funnel::{Cause, Surface},
 };
 use futures::future::{BoxFuture, Either};
@@ -27,19 +27,18 @@ use tower::{Layer, Service, service_fn};
 
 use super::{
     call::{self, Api},
-    codec::{decode, grpc},
+    codec::grpc,
     validate_scores,
 };
 
 /// The status quotes at most this many characters of an invalid value.
 const QUOTED_CHARS_MAX: usize = 40;
 
-const METHODS: [Method; 3] = [Method::BuildSlate, Method::Score, Method::Claim];
+const METHODS: [Method; 3] = [Method::BuildSlate, Method::GetScores, Method::FinishSlate];
 
-/// The headers that refuse a score request and a claim under overload. Encoding them each time would cost too much.
-static REFUSALS: LazyLock<[HeaderMap; 2]> = LazyLock::new(|| {
-    let refusal = |pool| Status::from(ApiError::from(Refused::Overload(pool))).into_http::<()>().into_parts().0.headers;
-    [Pool::Scores, Pool::Claims].map(refusal)
+/// The headers that refuse a request under overload. Encoding them each time would cost too much.
+static REFUSAL: LazyLock<HeaderMap> = LazyLock::new(|| {
+    Status::from(ApiError::from(Refused::Overload(Pool::Scores))).into_http::<()>().into_parts().0.headers
 });
 
 #[derive(Clone)]
@@ -53,7 +52,7 @@ impl<S> Layer<S> for ScoreLayer {
     }
 }
 
-/// Answers `BuildSlate`, `Score` and `Claim`, and passes all other calls on.
+/// Answers the calls of `SlateService`, and passes all other calls on.
 pub(super) struct ScoreService<S> {
     api: Arc<Api>,
     others: S,
@@ -83,7 +82,7 @@ impl<S> ScoreService<S> {
         node.workload().sheds_after(method.pool(), waited, timeout).then(|| {
             node.metrics().rpc.begin(method).finish(Code::ResourceExhausted, waited.as_micros() as u64);
             let mut refusal = http::Response::default();
-            refusal.headers_mut().clone_from(&REFUSALS[usize::from(method == Method::Claim)]);
+            refusal.headers_mut().clone_from(&REFUSAL);
             refusal
         })
     }
@@ -113,13 +112,13 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
             Either::Left(Box::pin(async move {
                 Ok(grpc(SlateCall::decode).unary(service_fn(|call| build_slate(&api, call)), request).await)
             }))
-        } else if method == Method::Score {
+        } else if method == Method::GetScores {
             Either::Left(Box::pin(async move {
-                Ok(grpc(ScoreCall::decode).unary(service_fn(|call| score(&api, call)), request).await)
+                Ok(grpc(ScoresCall::decode).unary(service_fn(|call| get_scores(&api, call)), request).await)
             }))
         } else {
             Either::Left(Box::pin(async move {
-                Ok(grpc(decode).unary(service_fn(|call| claim(&api, call)), request).await)
+                Ok(grpc(FinishCall::decode).unary(service_fn(|call| finish_slate(&api, call)), request).await)
             }))
         }
     }
@@ -127,66 +126,68 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
 
 async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<v1::BuildSlateResponse>, Status> {
     let call = request.get_ref();
-    api.answer(Method::BuildSlate, request.metadata(), &call.score.fields.request_id, |deadline| async move {
+    api.answer(Method::BuildSlate, request.metadata(), &call.fields.request_id, |deadline| async move {
+        // Admission comes first, because under overload even validation costs too much.
         let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        validate_scores::build_slate(call).map_err(|violations| invalid(api, &call.score.fields, violations))?;
-        if !api.node.router().can_score() {
-            let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
-            return Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into());
-        }
-        show_to_witness(api, &call.score);
+        validate_scores::build_slate(call).map_err(|violations| invalid(api, &call.fields, violations))?;
+        check_can_score(api)?;
         let reply = api.node.router().build_slate(call, Some(permit), deadline).await;
-        if let Some(witness) = &api.witness {
-            let mut placements = reply.tracks.iter().flat_map(|track| &track.placement).chain(&reply.held_out);
-            witness.placed(&call.score.fields.listener_id, &mut placements);
-        }
+        show_to_witness(api, call, &reply);
         Ok(reply)
     })
     .await
 }
 
-async fn score(api: &Api, request: Request<ScoreCall>) -> Result<Response<v1::ScoreResponse>, Status> {
+async fn get_scores(api: &Api, request: Request<ScoresCall>) -> Result<Response<v1::GetScoresResponse>, Status> {
     let call = request.get_ref();
-    api.answer(Method::Score, request.metadata(), &call.fields.request_id, |deadline| async move {
-        // Admission comes first: under overload even validation costs too much.
+    api.answer(Method::GetScores, request.metadata(), &call.slate.fields.request_id, |deadline| async move {
         let _permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        validate_scores::score(call).map_err(|violations| invalid(api, &call.fields, violations))?;
-
-        show_to_witness(api, call);
-        Ok(api.node.router().score_call(call, deadline).await)
+        // A client whose first call is refused makes no second one, so the status learns of the mistake only here.
+        validate_scores::build_slate(&call.slate).map_err(|violations| invalid(api, &call.slate.fields, violations))?;
+        check_level(api)?;
+        check_can_score(api)?;
+        Ok(api.node.router().get_scores(call, deadline).await)
     })
     .await
 }
 
-async fn claim(api: &Api, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
-    let claim = request.get_ref();
-    api.answer(Method::Claim, request.metadata(), &claim.request_id, |deadline| async move {
-        let _permit = api.node.workload().admit_counted(Pool::Claims, 1)?;
-        validate_scores::claim(claim).map_err(|violations| {
-            if let Some((witness, first)) = api.witness.as_ref().zip(violations.first()) {
-                witness.refused(format!("`{}` {}", first.field, first.description));
-            }
-            ApiError::Invalid(violations)
-        })?;
-        let results = api.node.router().claim(claim, deadline).await;
-        if let Some(witness) = &api.witness {
-            witness.placed("", &mut results.iter().flat_map(|result| &result.placement));
-        }
-        Ok(v1::ClaimResponse { results })
+async fn finish_slate(api: &Api, request: Request<FinishCall>) -> Result<Response<v1::FinishSlateResponse>, Status> {
+    let call = request.get_ref();
+    api.answer(Method::FinishSlate, request.metadata(), &call.slate.fields.request_id, |deadline| async move {
+        let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
+        validate_scores::finish_slate(call).map_err(|violations| invalid(api, &call.slate.fields, violations))?;
+        check_level(api)?;
+        check_can_score(api)?;
+        let reply = api.node.router().finish_slate(call, Some(permit), deadline).await;
+        show_to_witness(api, &call.slate, &reply);
+        Ok(v1::FinishSlateResponse { slate: Some(reply) })
     })
     .await
 }
 
-fn show_to_witness(api: &Api, call: &ScoreCall) {
+fn check_level(api: &Api) -> Result<(), ApiError> {
+    ApiError::unless_level(api.node.router().feature_level(), feature::PROPOSALS, "scores and proposals")
+}
+
+fn check_can_score(api: &Api) -> Result<(), ApiError> {
+    if api.node.router().can_score() {
+        return Ok(());
+    }
+    let reason = "this node can score no shard, because it is starting or reaches no leader. Try another node";
+    Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into())
+}
+
+fn show_to_witness(api: &Api, call: &SlateCall, reply: &v1::BuildSlateResponse) {
     if let Some(witness) = &api.witness {
         witness.asked(&call.fields, call.history.as_ref().map(|history| history.times_ms.len()));
+        witness.placed(&call.fields.listener_id, &mut reply.placements().chain(&reply.held_out));
     }
 }
 
 /// Counts an invalid request in the funnel, and returns its refusal.
-fn invalid(api: &Api, request: &v1::ScoreRequest, violations: Vec<FieldViolation>) -> ApiError {
-    let v1::ScoreRequest { surface, market, dry_run, .. } = request;
-    if let Some(FieldViolation { field, description, .. }) = violations.first().filter(|_| !dry_run) {
+fn invalid(api: &Api, request: &v1::BuildSlateRequest, violations: Vec<FieldViolation>) -> ApiError {
+    let v1::BuildSlateRequest { surface, market, .. } = request;
+    if let Some(FieldViolation { field, description, .. }) = violations.first() {
         let reason = || {
             let given = [("surface", surface), ("market", market)].into_iter().find(|(name, _)| name == field);
             let quoted = given.map(|(_, value)| String::from_iter(value.chars().take(QUOTED_CHARS_MAX)));

@@ -1,14 +1,14 @@
-//! Checks score requests, claims and reports of outcomes, and names each invalid field.
+//! Checks requests for slates and reports of outcomes, and names each invalid field.
 
 use std::ops::Range;
 
-use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, QUOTES_MAX, v1};
-use andante_base::words;
+use andante_api::{ARM_MAX, CANDIDATES_MAX, EVENTS_MAX, v1};
+
 use andante_campaign::{
-    limits::{HOLD_MAX_MS, NAME_BYTES_MAX, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX, TRACK_BYTES_MAX},
+    limits::{NAME_BYTES_MAX, REQUEST_ID_BYTES_MAX, SURFACE_BYTES_MAX, TRACK_BYTES_MAX},
     spec::{is_market_code, is_name, is_surface},
 };
-use andante_router::{ScoreCall, SlateCall};
+use andante_router::{FinishCall, SlateCall};
 use andante_rules::validate::Violations;
 use tonic_types::FieldViolation;
 
@@ -18,43 +18,46 @@ pub(super) const LISTENER_BYTES_MAX: usize = 128;
 const MODEL_BYTES_MAX: usize = 64;
 /// Bytes of the salt of a hold-out group.
 const SALT_BYTES_MAX: usize = 256;
-/// Shortest hold time of a request; a campaign's own limit is higher.
-const REQUEST_HOLD_MIN_MS: u64 = 1_000;
 /// The times that a history may have. They exclude today's time in seconds and in microseconds.
 const HISTORY_TIMES_MS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 
-/// Checks a score request. Allocates nothing if it is valid.
-pub(crate) fn score(call: &ScoreCall) -> Result<(), Vec<FieldViolation>> {
-    let mut bad = violations(call);
-    let v1::ScoreRequest { slots, offers, .. } = call.fields;
-    if slots > 0 {
-        bad.check(
-            false,
-            || "slots".into(),
-            || "must be 0. To let Andante choose the placements, call BuildSlate".into(),
-        );
-    } else {
-        let why = "must be true. To get a finished slate, call BuildSlate. For a trial, also set `dry_run`";
-        bad.check(offers, || "offers".into(), || why.into());
+/// Checks a request for a slate. Allocates nothing if it is valid.
+pub(crate) fn build_slate(call: &SlateCall) -> Result<(), Vec<FieldViolation>> {
+    violations(call).finish()
+}
+
+/// Checks a proposal with its own slate.
+pub(crate) fn finish_slate(call: &FinishCall) -> Result<(), Vec<FieldViolation>> {
+    let mut bad = violations(&call.slate);
+    let why = "must be true. The first `slate_length` candidates are the slate that your model builds without scores";
+    bad.check(call.slate.fields.own_slate, || "own_slate".into(), || why.into());
+    let length = call.slate.fields.slate_length as usize;
+    let why = || format!("must have `slate_length` ({length}) entries, but has {}", call.proposal.len());
+    bad.check(call.proposal.len() == length, || "proposal".into(), why);
+    if let Some(i) = call.first_invalid_entry() {
+        let why = || {
+            let candidates = call.slate.ids.len();
+            let given = call.proposal[i];
+            format!("must be a position below {candidates} whose track no earlier entry has, but is {given}")
+        };
+        bad.check(false, || format!("proposal[{i}]"), why);
     }
     bad.finish()
 }
 
-/// Checks a request for a finished slate.
-pub(crate) fn build_slate(call: &SlateCall) -> Result<(), Vec<FieldViolation>> {
-    let mut bad = violations(&call.score);
-    check_share(&mut bad, call.hold_out_share);
-    bad.bytes("hold_out_salt", &call.hold_out_salt, 0, SALT_BYTES_MAX);
+fn check_hold_out(bad: &mut Violations, request: &v1::BuildSlateRequest) {
+    let share = request.hold_out_share;
+    let why = || format!("must be at least 0 and below 1, such as 0.1 for 10 %, but is {share}");
+    bad.check((0.0..1.0).contains(&share), || "hold_out_share".into(), why);
+    bad.bytes("hold_out_salt", &request.hold_out_salt, 0, SALT_BYTES_MAX);
     let why = "must be above 0 if a listener is held out. Send it for both groups";
-    bad.check(call.hold_out != Some(true) || call.hold_out_share != 0.0, || "hold_out_share".into(), || why.into());
-    check_pins(&mut bad, call);
-    bad.finish()
+    bad.check(request.hold_out != Some(true) || share != 0.0, || "hold_out_share".into(), || why.into());
 }
 
-fn check_pins(bad: &mut Violations, call: &SlateCall) {
-    let count = call.pinned_track_ids.len();
+fn check_pins(bad: &mut Violations, request: &v1::BuildSlateRequest) {
+    let count = request.pinned_track_ids.len();
     let why = "needs `own_slate`, because a sorted slate has no fixed positions";
-    bad.check(count == 0 || call.own_slate, || "pinned_track_ids".into(), || why.into());
+    bad.check(count == 0 || request.own_slate, || "pinned_track_ids".into(), || why.into());
     let why = || format!("must have at most {CANDIDATES_MAX} tracks, and not {count}");
     bad.check(count <= CANDIDATES_MAX, || "pinned_track_ids".into(), why);
 }
@@ -77,8 +80,8 @@ fn check_history<'a>(bad: &mut Violations, mut campaigns: impl ExactSizeIterator
     }
 }
 
-fn violations(call: &ScoreCall) -> Violations {
-    let v1::ScoreRequest { request_id, listener_id, surface, market, model, arm, .. } = &call.fields;
+fn violations(call: &SlateCall) -> Violations {
+    let v1::BuildSlateRequest { request_id, listener_id, surface, market, model, arm, .. } = &call.fields;
     let mut bad = Violations::default();
     bad.bytes("request_id", request_id, 0, REQUEST_ID_BYTES_MAX);
     bad.bytes("listener_id", listener_id, 1, LISTENER_BYTES_MAX);
@@ -99,10 +102,12 @@ fn violations(call: &ScoreCall) -> Violations {
     if let Some(history) = &call.history {
         check_history(&mut bad, history.campaigns(), &history.times_ms);
     }
+    check_hold_out(&mut bad, &call.fields);
+    check_pins(&mut bad, &call.fields);
     bad
 }
 
-fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
+fn check_slate(bad: &mut Violations, request: &v1::BuildSlateRequest) {
     let length = request.slate_length as usize;
     let why = || format!("is required. Give the number of tracks that you will play, from 1 to {CANDIDATES_MAX}");
     bad.check(length > 0, || "slate_length".into(), why);
@@ -111,19 +116,11 @@ fn check_slate(bad: &mut Violations, request: &v1::ScoreRequest) {
         let why = || format!("must {unit} at most {CANDIDATES_MAX} tracks, and not {count}");
         bad.check(count <= CANDIDATES_MAX, || field.into(), why);
     }
-    let cutoff = request.cutoff;
-    let why = || format!("must be a relevance from 0 to 1,000,000, but is {cutoff}");
-    bad.check((0.0..=andante_campaign::limits::RELEVANCE_MAX).contains(&cutoff), || "cutoff".into(), why);
-    let v1::OfferUsage { offers, offered_cost, used, used_cost } = request.earlier_usage.unwrap_or_default();
-    for (field, sum) in [("offered_cost", offered_cost), ("used", used.into()), ("used_cost", used_cost)] {
-        let why = || format!("must be from 0 to the number of offers, which is {offers}, but is {sum}");
-        bad.check((0.0..=f64::from(offers)).contains(&sum), || format!("earlier_usage.{field}"), why);
-    }
 }
 
 /// Checks the candidates in either form. Any relevance is valid here, because the router
 /// gives no lift to a candidate whose relevance is out of range.
-fn check_candidates(bad: &mut Violations, call: &ScoreCall) {
+fn check_candidates(bad: &mut Violations, call: &SlateCall) {
     let is_packed = call.is_packed();
     let messages = call.messages;
     let track_ids = call.ids.len() - messages;
@@ -155,40 +152,6 @@ fn check_candidates(bad: &mut Violations, call: &ScoreCall) {
     }
 }
 
-fn check_share(bad: &mut Violations, share: f64) {
-    bad.check(
-        (0.0..1.0).contains(&share),
-        || "hold_out_share".into(),
-        || format!("must be at least 0 and below 1, such as 0.1 for 10 %, but is {share}"),
-    );
-}
-
-fn check_hold(bad: &mut Violations, hold_ms: u64) {
-    bad.check(
-        hold_ms == 0 || (REQUEST_HOLD_MIN_MS..=HOLD_MAX_MS).contains(&hold_ms),
-        || "hold_ms".into(),
-        || words::outside(hold_ms, REQUEST_HOLD_MIN_MS, HOLD_MAX_MS),
-    );
-}
-
-/// Checks a claim as a whole. Invalid quotes are answered one by one.
-pub(crate) fn claim(request: &v1::ClaimRequest) -> Result<(), Vec<FieldViolation>> {
-    let mut bad = Violations::default();
-    let count = request.quotes.len();
-    bad.check(
-        (1..=QUOTES_MAX).contains(&count),
-        || "quotes".into(),
-        || format!("must have 1 to {QUOTES_MAX} entries, but has {count}"),
-    );
-    check_share(&mut bad, request.hold_out_share);
-    check_hold(&mut bad, request.hold_ms);
-    if let Some(history) = &request.history {
-        check_history(&mut bad, history.campaigns.iter().map(String::as_str), &history.times_ms);
-    }
-    bad.bytes("request_id", &request.request_id, 0, REQUEST_ID_BYTES_MAX);
-    bad.finish()
-}
-
 /// Checks a report as a whole. Invalid events are answered one by one.
 pub(crate) fn report(request: &v1::ReportRequest) -> Result<(), Vec<FieldViolation>> {
     let mut bad = Violations::default();
@@ -211,18 +174,17 @@ mod tests {
         v1::Candidate { track_id: track_id.into(), relevance }
     }
 
-    fn score(request: &v1::ScoreRequest) -> Result<(), Vec<FieldViolation>> {
-        super::score(&request.into())
+    fn score(request: &v1::BuildSlateRequest) -> Result<(), Vec<FieldViolation>> {
+        build_slate(&request.clone().into())
     }
 
-    fn request() -> v1::ScoreRequest {
-        v1::ScoreRequest {
+    fn request() -> v1::BuildSlateRequest {
+        v1::BuildSlateRequest {
             request_id: "r".into(),
             listener_id: "l".into(),
             surface: "radio".into(),
             market: "SE".into(),
             candidates: vec![candidate("a", 0.0), candidate("b", -0.5)],
-            offers: true,
             slate_length: 2,
             model: "m".repeat(64),
             arm: ARM_MAX,
@@ -238,14 +200,14 @@ mod tests {
     fn a_sound_score_request_passes() {
         assert_eq!(fields(score(&request())), [""; 0]);
         let repeated = vec![candidate("a", 0.5), candidate("a", 0.7)];
-        assert_eq!(fields(score(&v1::ScoreRequest { candidates: repeated, ..request() })), [""; 0]);
+        assert_eq!(fields(score(&v1::BuildSlateRequest { candidates: repeated, ..request() })), [""; 0]);
         let full = (0..CANDIDATES_MAX).map(|i| candidate(&format!("track{i}"), 0.5)).collect();
-        assert_eq!(fields(score(&v1::ScoreRequest { candidates: full, ..request() })), [""; 0]);
+        assert_eq!(fields(score(&v1::BuildSlateRequest { candidates: full, ..request() })), [""; 0]);
     }
 
     #[test]
     fn each_bad_field_of_a_score_request_is_named() {
-        type Change = fn(&mut v1::ScoreRequest);
+        type Change = fn(&mut v1::BuildSlateRequest);
         let table: &[(&str, Change)] = &[
             ("request_id", |r| r.request_id = "x".repeat(65)),
             ("listener_id", |r| r.listener_id = String::new()),
@@ -253,10 +215,6 @@ mod tests {
             ("surface", |r| r.surface = String::new()),
             ("surface", |r| r.surface = "Radio".into()),
             ("slate_length", |r| r.slate_length = 501),
-            ("cutoff", |r| r.cutoff = f64::NAN),
-            ("cutoff", |r| r.cutoff = -0.5),
-            ("earlier_usage.used_cost", |r| r.earlier_usage.get_or_insert_default().used_cost = f64::NAN),
-            ("earlier_usage.used", |r| r.earlier_usage.get_or_insert_default().used = 1),
             ("skipped_track_ids", |r| r.skipped_track_ids = vec!["a".into(); 501]),
             ("market", |r| r.market = "se".into()),
             ("market", |r| r.market = "SWE".into()),
@@ -274,11 +232,7 @@ mod tests {
                 (r.candidates, r.track_ids, r.relevances) = (vec![], vec!["a".into(), String::new()], vec![1.0; 2])
             }),
             ("arm", |r| r.arm = 65_536),
-            ("slots", |r| r.slots = 1),
-            ("slots", |r| (r.slots, r.offers) = (1, false)),
-            ("offers", |r| r.offers = false),
             ("slate_length", |r| r.slate_length = 0),
-            ("slate_length", |r| (r.slate_length, r.cutoff) = (0, 0.5)),
             ("model", |r| r.model = "x".repeat(65)),
         ];
         for (row, (field, change)) in table.iter().enumerate() {
@@ -289,34 +243,37 @@ mod tests {
     }
 
     #[test]
-    fn a_request_in_a_deleted_form_is_told_its_replacement() {
-        for slots in [0, 2] {
-            let error = score(&v1::ScoreRequest { slots, offers: false, ..request() }).unwrap_err();
-            assert!(error[0].description.contains("call BuildSlate"), "{error:?}");
-        }
-    }
-
-    #[test]
     fn the_number_of_violations_in_an_answer_is_bounded() {
         let candidates = vec![candidate("", 1.0); 500];
-        let error = score(&v1::ScoreRequest { candidates, ..request() }).unwrap_err();
+        let error = score(&v1::BuildSlateRequest { candidates, ..request() }).unwrap_err();
         assert_eq!(error.len(), VIOLATIONS_MAX);
     }
 
     #[test]
-    fn a_claim_has_one_to_five_hundred_quotes() {
-        let of = |n| v1::ClaimRequest { quotes: vec![Vec::new(); n], ..Default::default() };
-        assert_eq!([0, 1, 500, 501].map(|n| fields(claim(&of(n))).concat()), ["quotes", "", "", "quotes"]);
-        let request = v1::ClaimRequest { hold_ms: 999, request_id: "x".repeat(65), ..of(1) };
-        assert_eq!(fields(claim(&request)), ["hold_ms", "request_id"]);
+    fn a_proposal_needs_an_own_slate_of_its_length_and_has_each_track_once() {
+        let candidates = ["a", "b", "c", "c"].map(|track| candidate(track, 0.5)).to_vec();
+        for (own_slate, proposal, field) in [
+            (true, &[2, 0][..], ""),
+            (true, &[3, 1], ""),
+            (false, &[2, 0], "own_slate"),
+            (true, &[], "proposal"),
+            (true, &[0, 1, 2], "proposal"),
+            (true, &[0, 4], "proposal[1]"),
+            (true, &[1, 1], "proposal[1]"),
+            (true, &[2, 3], "proposal[1]"),
+        ] {
+            let slate = Some(v1::BuildSlateRequest { own_slate, candidates: candidates.clone(), ..request() });
+            let call = v1::FinishSlateRequest { slate, proposal: proposal.to_vec(), seed: 0 }.into();
+            assert_eq!(fields(finish_slate(&call)).concat(), field, "{proposal:?}");
+        }
     }
 
     #[test]
     fn a_hold_out_share_is_at_least_0_and_below_1() {
-        let of = |hold_out_share| v1::ClaimRequest { quotes: vec![Vec::new()], hold_out_share, ..Default::default() };
-        assert_eq!([0.0, 0.999].map(|share| fields(claim(&of(share))).len()), [0, 0]);
+        let of = |hold_out_share| v1::BuildSlateRequest { hold_out_share, ..request() };
+        assert_eq!([0.0, 0.999].map(|share| fields(score(&of(share))).len()), [0, 0]);
         for share in [-0.1, 1.0, 10.0, f64::NAN] {
-            assert_eq!(fields(claim(&of(share))), ["hold_out_share"], "{share}");
+            assert_eq!(fields(score(&of(share))), ["hold_out_share"], "{share}");
         }
     }
 

@@ -1,17 +1,17 @@
 //! Lets a tool in the node's process see what rankers ask and report. `andante node` has no witness.
 
-use andante_api::v1::{OutcomeEvent, OutcomeResult, Placement, ScoreRequest};
+use andante_api::v1::{BuildSlateRequest, OutcomeEvent, OutcomeResult, Placement};
 
 /// Sees the calls of one node before they are answered.
 pub trait Witness: Send + Sync {
     /// A valid request for scores or a slate, before it is scored. It lacks its candidates. `history` is the number of the
     /// promotions in its history, if it has one.
-    fn asked(&self, request: &ScoreRequest, history: Option<usize>);
+    fn asked(&self, request: &BuildSlateRequest, history: Option<usize>);
 
-    /// An invalid request for scores, a slate or claims, with the first reason for its refusal.
+    /// An invalid request for scores or a slate, with the first reason for its refusal.
     fn refused(&self, reason: String);
 
-    /// The placements of one reply, including its hold-outs. The listener's id is empty for a claim.
+    /// The placements of one reply, including its hold-outs.
     fn placed(&self, listener: &str, placements: &mut dyn Iterator<Item = &Placement>);
 
     /// Events with their results. The witness may replace a result by `UNKNOWN`, as a failover would.

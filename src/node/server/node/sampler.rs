@@ -70,7 +70,7 @@ async fn sample(sampled: Arc<Sampled>) {
         metrics.refused_copies.set(refused_copies.len() as i64);
         let (authority_revision, certificates) = watch.sample(host, access, metrics, clock.wall_ms());
         let clock_untrusted = !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead());
-        let scored = metrics.rpc.count(Method::Score) + metrics.rpc.count(Method::BuildSlate);
+        let scored = metrics.rpc.count(Method::FinishSlate) + metrics.rpc.count(Method::BuildSlate);
         super::caps::sample(topology, condition.usable_memory_bytes());
         let directory = host.directory().borrow().clone();
         condition.set(Condition {

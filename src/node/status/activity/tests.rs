@@ -49,7 +49,7 @@ impl Member {
     }
 
     fn score(&self, calls: u64, code: Code, micros: u64) {
-        (0..calls).for_each(|_| self.metrics.rpc.begin(Method::Score).finish(code, micros));
+        (0..calls).for_each(|_| self.metrics.rpc.begin(Method::BuildSlate).finish(code, micros));
     }
 
     fn run(&mut self, seconds: u64) {

@@ -1355,8 +1355,6 @@ pub struct SampledRequest {
     /// Where its slate ends.
     #[prost(uint32, tag = "12")]
     pub slate_length: u32,
-    #[prost(double, tag = "13")]
-    pub slate_cutoff: f64,
     #[prost(uint32, tag = "14")]
     pub organic_depth: u32,
     /// The hashes of the tracks that the listener has skipped.
