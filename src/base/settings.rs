@@ -50,7 +50,7 @@ documented! {
         /// The most rows of the node's counts for forecasts. A track has one row for each surface on which it is a
         /// candidate, and rare tracks give way. A row takes about 160 bytes of memory. 0 turns the counting off.
         pub forecast_rows: u64,
-        /// The maximum number of score requests that the node handles at once. It refuses further ones. Claims have a
+        /// The maximum number of score requests that the node handles at once. It refuses further ones. Slates that wait for tokens have a
         /// separate limit of the same size.
         pub max_scores_in_flight: u32,
         /// The maximum number of outcome events that the node handles at once. It refuses further ones. Each takes
@@ -72,7 +72,7 @@ documented! {
         /// How often the key that signs placement tokens is replaced. A shorter time limits the damage from a leaked
         /// key. It must be at least twice the time for which an old key stays valid. The default is 30 days.
         pub token_key_rotation_ms: u64,
-        /// The deadline of a `Score` call if the caller sets none.
+        /// The deadline of a `GetScores` call if the caller sets none.
         pub score_deadline_ms: u64,
         /// The deadline of reports and of quick management calls, if the caller sets none.
         pub report_deadline_ms: u64,

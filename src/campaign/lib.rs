@@ -8,7 +8,7 @@
 //! because replicas of different versions apply the same log. Everything else may be tuned.
 //!
 //! - Money: the [`book`] holds the [`ledger`], the [`allowance`]s and the [`history`] of each campaign of a shard.
-//!   [`spec`] checks settings against [`limits`]. A [`quote`] proves an offer, and a [`token`] proves a placement.
+//!   [`spec`] checks settings against [`limits`]. A [`quote`] proves a winning bid, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
 //!   [`statement`] decides when a period is final, and [`audience`] estimates how many listeners it had.
 //!   The campaigns that carry opt-ins have [`carrier_names`].

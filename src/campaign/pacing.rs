@@ -8,7 +8,7 @@
 //!   A small budget is also pulled towards its plan, and any budget is throttled when it is ahead ([`plan`]).
 //! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
 //!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign
-//!   wins count: who wins every second one bids for twice as many. So does the share of offers that callers claim
+//!   wins count: who wins every second one bids for twice as many. So does the ratio of tokens to winning bids
 //!   ([`claims`]).
 //!
 //! In a request with a slate, `v` is inversely proportional to the boost that the candidate needs, so the threshold is
@@ -218,7 +218,7 @@ impl Means {
 /// Decayed counts of accepted opportunities.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Contests {
-    /// Those that got an offer or a placement.
+    /// Those that have won.
     won: f64,
     /// These, and those lost to rivals and guardrails.
     accepted: f64,
@@ -397,7 +397,7 @@ impl Pacer {
         }
         let StepInput { now_ms, settled_micros, open_micros, holds, day, .. } = *input;
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
-        // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more offers.
+        // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more bids.
         self.claims.observe(input.wins(), input.takes + input.throttled, elapsed_ms, self.settings.flight_ms());
         if input.billed > 0 || self.last.now_ms > 0 && settled_micros > self.last.settled_micros {
             self.funnel.observe_billing(now_ms);
@@ -485,7 +485,7 @@ impl Pacer {
             (1.0, self.settings.price_micros.max(1) as f64)
         };
         let value_scale = self.quality / value;
-        // An offer reserves nothing, so a campaign can offer for every candidate until it knows its traffic.
+        // A bid reserves nothing, so a campaign can bid for every candidate until it knows its traffic.
         let offer_mu = if self.traffic.is_known() { self.mu } else { 0.0 };
         Weights {
             mu: self.mu,
@@ -550,7 +550,7 @@ impl Pacer {
         self.share.mean()
     }
 
-    /// Learned probability that an offer is claimed.
+    /// The learned ratio of placements to winning bids.
     pub fn claimed_share(&self) -> f64 {
         self.claims.mean()
     }

@@ -1,4 +1,4 @@
-//! Quotes. A quote is the signed part of an offer, which a claim exchanges for a token.
+//! Quotes. A quote is a signed winning bid, for which one node asks another for a token.
 //!
 //! No state stands behind a quote, so it holds everything that the claim needs. Numbers are big-endian.
 //!
@@ -20,7 +20,7 @@
 //! | MAC: BLAKE3 keyed hash of all bytes before it, truncated | 12 |
 //!
 //! A quote is signed first, and its listener is then encrypted with a keyed hash of the MAC. The other fields
-//! could not serve as the nonce, because two listeners can get the same offer.
+//! could not serve as the nonce, because two listeners can get the same bid.
 
 use std::ops::Range;
 
@@ -54,7 +54,7 @@ pub struct Quote<'a> {
     pub campaign: u64,
     /// Incarnation of the campaign.
     pub incarnation: u32,
-    /// The low bits of the campaign's revision at the time of the offer.
+    /// The low bits of the campaign's revision at the time of the bid.
     pub revision: u32,
     /// Hash of the listener's id.
     pub listener: u64,
@@ -66,7 +66,7 @@ pub struct Quote<'a> {
     pub arm: u16,
     /// The quote can be claimed until this time, in UTC seconds.
     pub expires_s: u32,
-    /// The offer's score.
+    /// The bid's score.
     pub score: f32,
     /// The track.
     pub track_id: &'a str,

@@ -5,7 +5,7 @@
 pub struct Weights {
     /// The multiplier: required normalised value per normalised price.
     pub mu: f64,
-    /// The multiplier for offers. It is 0 until the campaign has measured its traffic, and `mu` from then on.
+    /// The multiplier for bids. It is 0 until the campaign has measured its traffic, and `mu` from then on.
     pub offer_mu: f64,
     /// Worth of one unit of value: learned quality over the running mean of values.
     pub value_scale: f64,

@@ -189,8 +189,8 @@ pub enum TokenError {
     /// Not as long as a token of its version.
     #[error("the token is incomplete or is not a token. A token has {TOKEN_V1_BYTES} or {TOKEN_V2_BYTES} bytes")]
     Length,
-    /// The bytes begin like the quote of an offer.
-    #[error("this is the quote of an offer. Claim it, and report the token of the placement")]
+    /// The bytes begin like a quote.
+    #[error("this is a quote. Report the token of a placement")]
     Quote,
     /// Of a version this program does not know.
     #[error("unknown token version")]

@@ -11,7 +11,7 @@ use super::{
 /// What a call to another node requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerCall {
-    /// Offers for candidates.
+    /// Bids for candidates.
     Score,
     /// Tokens.
     Take,

@@ -42,7 +42,7 @@ impl WorkMetrics {
         let waiting: ByPool<Gauge> =
             registrar.add("work_waiting", "calls", "Calls that are waiting for a place, by class and pool");
         let help =
-            "How long calls waited for a place, by class and pool. For scores and claims it is the wait for a CPU";
+            "How long calls waited for a place, by class and pool. For slates and scores it is the wait for a CPU";
         let wait: ByPool<DurationHistogram> = registrar.add("work_wait", "seconds", help);
         let help = "Calls that were refused or ended, by class, pool and reason. The reasons are `overload` of the \
                     node, a `full` pool, a caller that has its `share`, and a `stalled` stream";

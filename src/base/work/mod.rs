@@ -45,7 +45,7 @@ const BULK_RETRY: Duration = Duration::from_secs(1);
 /// The limits of each pool. One owner gets at most half of the places of a shared pool that are not reserved.
 fn limits(pool: Pool, settings: &Settings) -> Limits {
     match pool {
-        // Claims have their own places, because waiting claims must not shut out score requests.
+        // Slates that wait for tokens have their own places, because they must not shut out score requests.
         Pool::Scores | Pool::Claims => Limits::unshared(settings.max_scores_in_flight),
         Pool::Outcomes => Limits::unshared(settings.max_events_in_flight),
         Pool::Calls => Limits::shared(4_096),

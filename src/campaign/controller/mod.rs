@@ -168,7 +168,7 @@ pub struct PacingStatus {
     pub mu: f64,
     /// The learned probability that a placement is billed.
     pub billable_share: f64,
-    /// The learned probability that an offer is claimed.
+    /// The learned ratio of placements to winning bids.
     pub claimed_share: f64,
     /// Reserved money that is not expected to be billed.
     pub stranded_micros: u64,

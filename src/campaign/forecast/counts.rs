@@ -66,7 +66,7 @@ const USEFUL_SAMPLES: f64 = 8.0;
 /// The relative variance of a usual drift. Rows whose noise is below it get about equal weights.
 const USUAL_DRIFT: f64 = 0.05;
 
-/// A request for a slate or for offers.
+/// A request for a slate.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The node's time.

@@ -18,7 +18,7 @@ pub struct StepInput {
     pub price_sum_micros: f64,
     /// Value per micro of the latest opportunities: of all, if there are no more than [`SAMPLES`].
     pub ratios: [f32; SAMPLES],
-    /// Offers made.
+    /// The bids that have won by their relevance and their boost.
     pub offered: u64,
     /// The tokens among `takes` that claims took.
     pub claimed: u64,
@@ -68,12 +68,12 @@ pub struct DaySpend {
 }
 
 impl StepInput {
-    /// The opportunities that the campaign won. Each is an offer, or a placement in a finished slate.
+    /// The opportunities that the campaign won.  A node of feature level 8 can also take a token without a claim.
     pub fn wins(&self) -> u64 {
         self.takes.saturating_sub(self.claimed) + self.offered
     }
 
-    /// Whether callers wanted the campaign's tokens. A claim may come to a node that has not made the offer.
+    /// Whether callers wanted the campaign's tokens. A claim may come to a node that has not made the bid.
     pub fn has_demand(&self) -> bool {
         self.opportunities > 0 || self.takes > 0 || self.claimed > 0
     }

@@ -50,7 +50,7 @@ pub struct PacingView {
     pub mu: f64,
     /// Learned probability that a placement becomes billable.
     pub billable_share: f64,
-    /// Learned probability that an offer is claimed.
+    /// The learned ratio of placements to winning bids.
     pub claimed_share: f64,
     /// Money in open allowances that is not expected to be billed, micros.
     pub stranded_micros: u64,

@@ -124,7 +124,7 @@ impl Links {
         Self { dial, clock, metrics, peers: Opaque::default() }
     }
 
-    /// Offers of a node's campaigns. Also reports earlier losses to it.
+    /// The bids of a node's campaigns.
     ///
     /// # Errors
     /// See [`CallError`].
