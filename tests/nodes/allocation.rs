@@ -174,7 +174,8 @@ async fn opt_ins_need_a_limit_and_take_only_what_paid_campaigns_leave() {
         response.slate.tracks.iter().filter(|track| track.placement.is_none()).map(|track| &*track.track_id),
     );
     assert_eq!(kept, "ad", "no opt-in displaces an opted-in track");
-    let explained = until_blocked(&served, &request(), &artist, (DeliveryCondition::PlacementsBill, "It shares")).await;
+    let explained =
+        until_blocked(&served, &request(), &artist, (DeliveryCondition::OutcomesReported, "It shares")).await;
     let amounts = [explained.budget_micros, explained.planned_micros, explained.projected_micros];
     assert_eq!((amounts, explained.floor_factor), ([0; 3], Some(1.0)));
     assert!(explained.checks.iter().all(|check| check.condition() != DeliveryCondition::BudgetLeft));

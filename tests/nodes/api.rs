@@ -446,7 +446,7 @@ async fn health_and_reflection_tell_what_is_served() {
     let answer = answers.message().await.unwrap().expect("an answer").message_response;
     let Some(MessageResponse::ListServicesResponse(list)) = answer else { panic!("{answer:?}") };
     let names: Vec<String> = list.service.into_iter().map(|s| s.name).collect();
-    for service in ["Score", "Outcome", "Campaign", "Server"] {
+    for service in ["Slate", "Outcome", "Campaign", "Server"] {
         assert!(names.contains(&format!("andante.v1.{service}Service")), "{names:?}");
     }
     drop(answers);

@@ -138,9 +138,10 @@ async fn an_album_leaves_the_positions_that_its_cap_has_no_room_for() {
     let four = Four::start(Trio::start(1).await, [capped("a", 2), capped("b", 0)]).await;
     let tracks = [("x", 1.0), ("y", 0.99), ("z", 0.98), ("a-1", 0.9), ("a-2", 0.9), ("a-3", 0.9), ("b-1", 0.7)];
     for node in [0, BLIND] {
-        for (history, expected) in [(None, "aab"), (heard(&[]), "aab"), (heard(&[1_000]), "ab")] {
-            let asked = |kind: &str| request(&format!("{kind}-{node}"), &tracks, 3, history.clone());
-            let slate = four.build(node, asked("slate")).await;
+        for (listener, history, expected) in
+            [("anna", None, "aab"), ("bo", heard(&[]), "aab"), ("cy", heard(&[1_000]), "ab")]
+        {
+            let slate = four.build(node, request(&format!("{listener}-{node}"), &tracks, 3, history)).await;
             assert_eq!((&*campaigns(&slate), &slate.refused[..]), (expected, &[][..]), "node {node}");
         }
     }

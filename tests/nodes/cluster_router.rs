@@ -315,7 +315,7 @@ async fn a_node_that_has_as_many_scores_as_it_takes_refuses_more_at_once_and_cou
         }
     }
     assert_eq!((answered, refused), (1, 15));
-    let counted = "andante_rpc_requests_total{method=\"Score\",code=\"RESOURCE_EXHAUSTED\"} 15\n";
+    let counted = "andante_rpc_requests_total{method=\"BuildSlate\",code=\"RESOURCE_EXHAUSTED\"} 15\n";
     assert!(trio.node(asked).metrics().encode().contains(counted));
     trio.wires.heal();
     score().await.expect("there is room again");

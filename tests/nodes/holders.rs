@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use andante_actor::cell::LEADER_SILENCE_MS;
-use andante_api::v1::{BuildSlateRequest, ClaimStatus, DecisionReason, OutcomeStatus, Placement};
+use andante_api::v1::{BuildSlateRequest, DecisionReason, OutcomeStatus, Placement};
 use andante_base::{metrics::PeerCall, settings::Settings};
 use andante_campaign::{
     proto::{Spec, State},
@@ -103,7 +103,7 @@ async fn a_node_answers_by_itself_and_every_token_bills_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_reports() {
+async fn a_small_budget_keeps_to_its_plan_although_all_its_requests_come_to_a_follower() {
     const PLAYS: u64 = 100;
     const MONTH_MS: u64 = 30 * 86_400_000;
     let (trio, leader) = start(|spec| {
@@ -113,23 +113,10 @@ async fn the_leader_keeps_a_small_budget_to_its_plan_and_claims_carry_the_report
     .await;
     let follower = trio.node((leader + 1) % NODES);
     let mut placed = 0;
-    let mut round = async || {
-        let reports = follower.metrics().reports_sent.get();
-        let slate = slates::build(follower, &slate_request(CAMPAIGN)).await;
-        placed += slate.placements().count() as u64;
+    for _ in 0..200 {
+        placed += slates::placements(follower, &slate_request(CAMPAIGN)).await.len() as u64;
         sleep(Duration::from_millis(Settings::default().tick_ms)).await;
-        let is_refused = slate.refused.iter().any(|refused| refused.status() == ClaimStatus::NoBudget);
-        let is_paced =
-            slates::scores(follower, &slate_request(CAMPAIGN)).await.scores.iter().all(|score| *score == 0.0);
-        (is_refused || is_paced) && follower.metrics().reports_sent.get() > reports
-    };
-    timeout(PATIENCE, async {
-        while !round().await {
-            wait_a_moment().await;
-        }
-    })
-    .await
-    .expect("the campaign stops");
+    }
     // The plan allows a lead of four plays, and expects half of the tokens to bill.
     assert!((8..PLAYS / 4).contains(&placed), "{placed}");
 }

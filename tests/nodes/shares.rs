@@ -143,7 +143,7 @@ async fn the_wait_of_a_score_begins_when_its_connection_has_read_it() {
     join_all((0..100).map(|_| score())).await.into_iter().for_each(|scored| scored.expect("scores"));
     let waits = || metric(&served.node, r#"andante_work_wait_seconds_sum{class="scores",pool="scores"}"#);
     let waited = waits();
-    let worked = metric(&served.node, r#"andante_rpc_duration_seconds_sum{method="Score"}"#);
+    let worked = metric(&served.node, r#"andante_rpc_duration_seconds_sum{method="BuildSlate"}"#);
     assert!(waited > worked, "they waited for {waited} s and were answered in {worked} s");
     let asked = Instant::now();
     score().await.expect("scores");

@@ -44,8 +44,8 @@ async fn every_node_that_answers_reports_its_own_recent_calls() {
     let counts = |calls: &[v1::RecentCalls]| -> Vec<String> {
         calls.iter().map(|calls| format!("{} {} {}", calls.method, calls.count, calls.failed)).collect()
     };
-    assert_eq!(counts(idle), ["Score 0 0", "Claim 0 0", "Report 0 0"]);
-    assert_eq!(counts(busy), ["Score 4 1", "Claim 0 0", "Report 0 0"]);
+    assert_eq!(counts(idle), ["Score 0 0", "Report 0 0"]);
+    assert_eq!(counts(busy), ["Score 4 1", "Report 0 0"]);
     assert!(stopped.is_empty(), "{stopped:?}");
     assert!(busy[0].window_ms > 0 && (1..=busy[0].p99_micros).contains(&busy[0].p50_micros), "{busy:?}");
 }

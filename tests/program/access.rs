@@ -133,7 +133,7 @@ fn expected_roles(method: Method) -> Vec<Role> {
         (_, Method::BookAdjustment | Method::ListTokens | Method::RevokeToken)
         | (Some("andante.v1.OwnerService"), _) => vec![Role::Seller],
         (Some("andante.v1.FeedService"), _) => vec![Role::Feed],
-        (Some("andante.v1.ScoreService" | "andante.v1.SlateService"), _) => vec![Role::Score],
+        (Some("andante.v1.SlateService"), _) => vec![Role::Score],
         (Some("andante.v1.OutcomeService"), _) => vec![Role::Outcome],
         (Some("andante.v1.CampaignService" | "andante.v1.OptInService" | "andante.v1.TrackService"), _) => {
             vec![Role::Campaign, Role::Seller]
@@ -172,7 +172,10 @@ async fn each_call_needs_its_role_and_operators_may_do_everything() {
         }
     }
     let metrics = served.node.metrics().encode();
-    assert!(metrics.contains("andante_rpc_requests_total{method=\"Score\",code=\"UNAUTHENTICATED\"} 1"), "{metrics}");
+    assert!(
+        metrics.contains("andante_rpc_requests_total{method=\"BuildSlate\",code=\"UNAUTHENTICATED\"} 1"),
+        "{metrics}"
+    );
     served.stop().await;
 }
 
@@ -183,7 +186,7 @@ async fn health_is_open_and_what_shows_the_contract_is_not() {
     assert_ne!(served.http, served.grpc, "metrics and probes are elsewhere");
     for path in [
         "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
-        "/andante.v1.ScoreService/NoSuchMethod",
+        "/andante.v1.SlateService/NoSuchMethod",
         "/no.such.Service/Method",
     ] {
         let (code, _) = why(call(&served.channel, path, None).await);
@@ -198,7 +201,7 @@ async fn health_is_open_and_what_shows_the_contract_is_not() {
 #[tokio::test(start_paused = true)]
 async fn a_token_that_is_wrong_over_or_revoked_opens_nothing() {
     let (served, clock) = guarded().await;
-    let score = "/andante.v1.ScoreService/Score";
+    let score = "/andante.v1.SlateService/BuildSlate";
     let made = make(&served, "radio", &[Role::Score], 60_000).await;
     let token = made.token.clone();
     assert_eq!(why(call(&served.channel, score, Some(&token)).await).0, Code::InvalidArgument, "it is admitted");
@@ -356,7 +359,7 @@ async fn works_over_tls(served: &Served, name: &'static str, authority_pem: &str
     let channel = tls_channel(served, name, authority_pem);
     let operator = operator(served.dir.path());
     call(&channel, "/andante.v1.ServerService/GetServerInfo", Some(&operator)).await.expect("is answered");
-    assert_eq!(why(call(&channel, "/andante.v1.ScoreService/Score", None).await).0, Code::Unauthenticated);
+    assert_eq!(why(call(&channel, "/andante.v1.SlateService/BuildSlate", None).await).0, Code::Unauthenticated);
 
     let other = rcgen::generate_simple_self_signed([name.to_owned()]).expect("a certificate").cert.pem();
     let broken = [

@@ -188,11 +188,13 @@ fn lift_says_how_to_start_and_then_how_much_data_it_needs() {
     let desk = Desk::new();
     create(&desk, "c", "");
     assert_says(desk.attempt("lift c"), 0, &["The lift of c is unknown", "hold out a share of the listeners"]);
-    for (listener, flag) in ["--measures-lift", "--hold-out"].repeat(4).into_iter().enumerate() {
+    for (listener, is_held_out) in [false, true].repeat(4).into_iter().enumerate() {
+        let file = desk.0.dir().join("group.json");
+        std::fs::write(&file, json!({"hold_out_share": 0.5, "hold_out": is_held_out}).to_string()).expect("writes");
+        let command = format!("{} --file {}", slate::command_for(&format!("l{listener}"), "c"), file.display());
         until("a placement", || {
-            let offers = desk.json(&format!("{} --offers", slate::command_for(&format!("l{listener}"), "c")));
-            let (code, _) = desk.attempt(&format!("claim {flag} -- {}", offers["offers"][0]["quote"].as_str()?));
-            (code == Some(0)).then_some(())
+            let reply = desk.json(&command);
+            (slate::token(&reply).is_some() || reply["held_out"][0].is_object()).then_some(())
         });
     }
     let lift = until("the placements to be counted", || {

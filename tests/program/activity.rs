@@ -38,11 +38,10 @@ fn the_last_hour_survives_restarts_and_a_bundle_survives_the_loss_of_the_majorit
     // The metric says how many calls there were, because the command may repeat one.
     let mut scored = 0;
     for i in [0, 2] {
-        cluster.command(
-            i,
-            &["score", "--listener", "l", "--market", "SE", "--candidate", "t:0.9", "--slate-length", "1", "--offers"],
-        );
-        scored += cluster.members[i].metric(r#"andante_rpc_duration_seconds_count{method="Score"}"#).unwrap() as u64;
+        cluster
+            .command(i, &["score", "--listener", "l", "--market", "SE", "--candidate", "t:0.9", "--slate-length", "1"]);
+        scored +=
+            cluster.members[i].metric(r#"andante_rpc_duration_seconds_count{method="BuildSlate"}"#).unwrap() as u64;
     }
     cluster.command(1, &["cluster", "settings", "--set", "heal_after_ms=30m"]);
     let changed = "heal_after_ms changed from 300000 to 1800000";

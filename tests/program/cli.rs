@@ -201,33 +201,34 @@ fn campaigns_are_handled_from_a_shell_and_the_node_ends_well() {
 }
 
 #[test]
-fn offers_are_piped_into_claims_and_their_plays_are_billed() {
+fn scores_are_shown_and_the_plays_of_a_proposal_are_billed() {
     let node = Node::start();
     node.create("c", &["--track", "t", "--frequency-cap", "none"]);
     let run = |line: &str| node.andante(&line.split(' ').collect::<Vec<_>>());
     let show = |line: &str| node.shown(&line.split(' ').collect::<Vec<_>>());
-    let score = "score --listener l --market SE --candidate t:0.999,a:1,b:1,c:1,d:1,e:1,other:-0.003 --slate-length 5 \
-                 --offers --arm 3 --json";
-    let claim = |more: &[&str]| {
+    let score =
+        "score --listener l --market SE --candidate a:1,b:1,c:1,d:1,e:1,t:0.999,other:-0.003 --slate-length 5 --arm 3";
+    let scores = run(&format!("{score} --scores --json")).1["scores"].take();
+    assert!(scores[0] == 0.0 && scores[5].as_f64() > Some(0.0), "{scores}");
+    let place = |more: &str| {
         until("a placement", || {
-            let mut scoring = node.command(&score.split(' ').collect::<Vec<_>>());
-            let mut scoring = scoring.stdout(Stdio::piped()).spawn().expect("starts");
-            let offers = scoring.stdout.take().expect("is piped");
-            let claiming = node.command(&["claim", "--json"]).args(more).stdin(offers).output();
-            assert!(scoring.wait().expect("ends").success());
-            let (code, claimed, error) = read(&claiming.expect("runs"));
-            assert_eq!(code, 0, "{claimed} {error}");
-            Some(claimed["results"][0]["placement"].clone()).filter(Value::is_object)
+            let (code, finished, error) = run(&format!("{score} --proposal t,a,b,c,d --json{more}"));
+            assert_eq!(code, 0, "{finished} {error}");
+            let slate = &finished["slate"];
+            [&slate["tracks"][0]["placement"], &slate["held_out"][0]]
+                .into_iter()
+                .find(|found| found.is_object())
+                .cloned()
         })
     };
     let token = |placement: &Value| placement["token"].as_str().expect("a token").to_owned();
 
-    let placement = claim(&[]);
+    let placement = place("");
     assert_eq!((&placement["track_id"], &placement["price_micros"]), (&json!("t"), &json!(2_000)));
     let played = show(&format!("outcome {} --kind stream --length 3m --last", token(&placement)));
     assert_eq!(played, (0, "BILLED\nbilled 0.002\n".to_owned()));
 
-    let [short, long] = [claim(&["--hold", "1m"]), claim(&[])].map(|placement| token(&placement));
+    let [short, long] = [place(""), place("")].map(|placement| token(&placement));
     let rows = format!("{short},skip,4000,true\n{long},stream,{},true\n{long},skip,40000,true\n", u64::MAX);
     node.write("plays.csv", format!("token,kind,stream_ms,last\n{rows}"));
     let (code, reported, error) = run("outcome --file plays.csv --json");
@@ -235,7 +236,8 @@ fn offers_are_piped_into_claims_and_their_plays_are_billed() {
     let results: Value = results.map(|result| json!([result["status"], result["billed_micros"]])).collect();
     assert_eq!((code, results), (4, json!([["RELEASED", 0], ["INVALID_EVENT", 0], ["BILLED", 2_000]])));
 
-    let held_out = claim(&["--hold-out"]);
+    node.write("group.json", json!({"hold_out_share": 0.5, "hold_out": true}).to_string());
+    let held_out = place(" --file group.json");
     assert_eq!((&held_out["hold_out"], &held_out["price_micros"]), (&json!(true), &json!(0)));
     until("the hold-out to be counted", || {
         show("campaign get c").1.contains("held out       1 placement,").then_some(())
@@ -243,13 +245,9 @@ fn offers_are_piped_into_claims_and_their_plays_are_billed() {
     let (code, watched) = show("campaign watch c --count 1");
     assert!(code == 0 && watched.contains(" claimed ") && watched.contains("%  RUNNING"), "{watched}");
 
-    let offered = until("an offer", || Some(run(score).1).filter(|reply| reply["offers"][0].is_object()));
-    node.write("offers.json", offered.to_string());
     assert_eq!(run("campaign pause c").0, 0);
     let explain = "score --listener l --market SE --candidate t:0.9,a:1 --slate-length 1 --explain";
     until("the pause to be explained", || show(explain).1.contains("NOT_ACTIVE").then_some(()));
-    let (code, refused) = show("claim --file offers.json");
-    assert!(code == 4 && refused.starts_with("t: NOT_RUNNING"), "{code}: {refused}");
 }
 
 #[test]
@@ -294,14 +292,11 @@ fn errors_name_what_was_typed_and_give_amounts_in_both_units() {
         ("campaign import no-end.csv", 4, "line 2, d: end: is required"),
         ("score --listener l --market SE --candidate t:1,:1 --slate-length 1", 4, "--candidate, track id of entry 2: "),
         (
-            "score --listener l --market SE --candidate t:1,:1 --slate-length 1 --offers",
+            "score --listener l --market SE --candidate t:1,:1 --slate-length 1 --scores",
             4,
             "--candidate, track id of entry 2: ",
         ),
         ("score --listener l --market SE --candidate t:1 --slate-length 501", 4, "--slate-length: "),
-        ("claim AAAA --hold 2h", 4, "--hold: "),
-        ("claim AAAA", 4, "quote 1: INVALID_QUOTE"),
-        ("claim", 2, "no quote was given"),
         ("outcome AAAA --kind skip --last", 2, "--last needs the play's total length"),
     ] {
         let (code, text) = node.shown(&command.split(' ').collect::<Vec<_>>());

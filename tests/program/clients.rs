@@ -145,7 +145,7 @@ fn the_service_configuration_repeats_all_calls_but_those_that_count_each_time() 
         }
     }
     once.sort();
-    assert_eq!(once, ["Claim", "CreateJoinToken", "CreateToken", "RotateTokenKeys"]);
+    assert_eq!(once, ["CreateJoinToken", "CreateToken", "RotateTokenKeys"]);
     endless.sort();
     assert_eq!(endless, ["ReadFeed", "WatchDecisions", "WatchPacing"]);
 }

@@ -173,7 +173,8 @@ fn a_deleted_command_or_option_is_wrong_usage() {
         ("bench --slots 5", "--slots"),
         ("score --listener l --market SE --candidate t:1 --slate-length 1 --slots 1", "--slots"),
         ("score --listener l --market SE --candidate t:1", "Add --slate-length"),
-        ("score --listener l --market SE --candidate t:1 --offers", "Add --slate-length"),
+        ("score --listener l --market SE --candidate t:1 --slate-length 1 --offers", "--scores"),
+        ("claim AAAA", "claim"),
     ] {
         let output = run(&cluster, line);
         let said = String::from_utf8_lossy(&output.stderr);

@@ -2,7 +2,9 @@
 
 use std::os::unix::net::UnixDatagram;
 
-use andante_api::v1::{GetServerInfoRequest, ScoreRequest, ScoreResponse, server_service_client::ServerServiceClient};
+use andante_api::v1::{
+    BuildSlateRequest, BuildSlateResponse, GetServerInfoRequest, server_service_client::ServerServiceClient,
+};
 use andante_testkit::cluster::{Cluster, PATIENCE, Setup, until};
 use futures::{StreamExt as _, stream};
 use tokio::{runtime::Runtime, sync::oneshot};
@@ -49,13 +51,17 @@ fn a_second_signal_ends_a_node_that_waits_for_an_open_request() {
         let channel = endpoint.connect().await.expect("a connection");
         let (opened, is_open) = oneshot::channel();
         // The request's message never comes.
-        let body = stream::once(async { opened.send(()) }).flat_map(|_| stream::pending::<ScoreRequest>());
+        let body = stream::once(async { opened.send(()) }).flat_map(|_| stream::pending::<BuildSlateRequest>());
         let mut client = Grpc::new(channel.clone());
         tokio::spawn(async move {
             client.ready().await.expect("a connection");
-            let path = "/andante.v1.ScoreService/Score".parse().expect("a path");
+            let path = "/andante.v1.SlateService/BuildSlate".parse().expect("a path");
             client
-                .client_streaming(Request::new(body), path, ProstCodec::<ScoreRequest, ScoreResponse>::default())
+                .client_streaming(
+                    Request::new(body),
+                    path,
+                    ProstCodec::<BuildSlateRequest, BuildSlateResponse>::default(),
+                )
                 .await
         });
         is_open.await.expect("the request is sent");

@@ -11,8 +11,8 @@ use std::{
 };
 
 use andante_api::v1::{
-    CampaignSpec, GetServerInfoRequest, PauseCampaignRequest, ResumeCampaignRequest, ScoreRequest,
-    score_service_client::ScoreServiceClient, server_service_client::ServerServiceClient,
+    BuildSlateRequest, CampaignSpec, GetServerInfoRequest, PauseCampaignRequest, ResumeCampaignRequest,
+    server_service_client::ServerServiceClient, slate_service_client::SlateServiceClient,
 };
 use andante_client::Client;
 use andante_cluster::env::{Clock as _, SystemClock};
@@ -127,7 +127,8 @@ fn a_node_that_takes_over_forgets_the_campaigns_of_its_old_copy() {
     let node_id = *status.shards[0].target.iter().find(|id| cluster.position(&status, **id) != 0).expect("three");
     let i = cluster.position(&status, node_id);
     let decision = |cluster: &Cluster| {
-        let score = ["score", "--listener", "l", "--market", "SE", "--candidate", "t:1", "--explain"];
+        let score =
+            ["score", "--listener", "l", "--market", "SE", "--candidate", "t:1", "--slate-length", "1", "--explain"];
         cluster.json(i, &score)["decisions"][0]["reason"]
             .as_str()
             .filter(|reason| *reason != "UNKNOWN")
@@ -333,8 +334,8 @@ fn a_node_that_is_suspended_for_a_moment_breaks_no_connection() {
         let waiting: JoinSet<_> = (0..CALLS_AT_ONCE).map(|_| ask()).collect();
         for _ in 0..10 {
             let scores = (0..CALLS_AT_ONCE).map(|_| {
-                let mut client = ScoreServiceClient::new(channel.clone());
-                async move { timeout(SHORT_DEADLINE, client.score(ScoreRequest::default())).await }
+                let mut client = SlateServiceClient::new(channel.clone());
+                async move { timeout(SHORT_DEADLINE, client.build_slate(BuildSlateRequest::default())).await }
             });
             assert!(join_all(scores).await.iter().all(Result::is_err), "the node is suspended");
         }

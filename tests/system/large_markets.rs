@@ -274,14 +274,47 @@ fn artists_who_do_not_opt_in_keep_most_of_their_streams() {
 }
 
 #[test]
-fn the_limit_holds_for_each_model_and_for_selective_rankers() {
+fn the_limit_holds_for_each_model() {
     let scarce = |situation| limited(Some(situation), Options { campaigns: 60, demand: 20.0, ..Options::default() });
     let found = scarce(Situation::MixedModels).allocation;
     assert!(found.models.len() == 2 && found.models.iter().all(|cost| *cost <= 0.0115), "{}", brief(&found));
     assert!(found.models[0] >= 0.0085, "{}", brief(&found));
-    let Report { allocation: found, measured_cost, .. } = scarce(Situation::SelectiveRankers);
-    let error = measured_cost.unwrap() / found.listener_cost;
-    assert!((0.85..=1.15).contains(&error), "{error}: {}", brief(&found));
+}
+
+/// A market with the default settings, whose rankers have a final stage.
+fn with_final_stage(situation: Situation, options: Options) -> Report {
+    limited(Some(situation), Options { campaigns: 60, frequency_cap: 3, sends_history: true, ..options })
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
+fn a_model_that_gets_the_scores_bills_only_added_plays_and_nearly_as_many_as_calling_last() {
+    for situation in [Situation::NoisyModel, Situation::VariedModel] {
+        let [scored, last] = [false, true]
+            .map(|calls_last| with_final_stage(situation, Options { demand: 20.0, calls_last, ..Options::default() }));
+        let [billed, billed_last] = [&scored, &last].map(|report| sum(&report.allocation.campaigns, |of| of.billed));
+        let [cost, cost_last] = [&scored, &last].map(|report| report.allocation.listener_cost);
+        let measured = scored.measured_cost.unwrap();
+        println!(
+            "{situation:?}: {billed} plays at {cost:.5}, shown as {measured:.5}. Last: {billed_last} at {cost_last:.5}"
+        );
+        assert_eq!(scored.allocation.anyway_share, 0.0);
+        assert!((0.99..=1.01).contains(&(measured / cost)) && cost <= 0.0105);
+        assert!(billed >= 0.9 * billed_last);
+    }
+}
+
+#[test]
+#[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
+fn a_model_that_gets_the_scores_delivers_the_budgets_that_its_traffic_can_fill() {
+    for situation in [Situation::NoisyModel, Situation::VariedModel] {
+        for nodes in [1, 3] {
+            let found = with_final_stage(situation, Options { nodes, ..Options::default() });
+            let delivered = found.utilisation[2];
+            println!("{situation:?} on {nodes} nodes: delivered {delivered:.3}. {}", brief(&found.allocation));
+            assert!(delivered >= 0.95 && found.allocation.net_gain_share >= 0.9 && found.overspend_micros == 0);
+        }
+    }
 }
 
 #[test]
@@ -296,7 +329,9 @@ fn a_budget_bounds_the_plays_although_all_reports_come_two_days_late() {
                 reports,
                 ..few_requests()
             };
-            let found = run(&Options { campaigns: 6, plays: Some([200, 400]), ..options }).unwrap();
+            let found =
+                run(&Options { campaigns: 6, plays: Some([200, 400]), all_sizes: true, slate_length: 30, ..options })
+                    .unwrap();
             let campaigns = &found.allocation.campaigns;
             let billed = sum(campaigns, |of| of.billed);
             let unfunded = sum(campaigns, |of| of.unfunded);

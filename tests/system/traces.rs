@@ -141,7 +141,7 @@ fn a_score_and_an_outcome_over_three_nodes_are_a_tree_each() {
     // that only the leaders hand out tokens.
     let campaigns = [1, 2].map(|i| campaign_at(&status, cluster.node_id(&status, i)));
     for name in &campaigns {
-        let limits = ["--budget-micros", "10000000000", "--price-micros", "1000", "--hold-ms", "3600000"];
+        let limits = ["--budget-micros", "10000000000", "--price-micros", "1000", "--hold", "1h"];
         let create = ["campaign", "create", name, "--owner", "o", "--track", name, "--end", "+14m"];
         cluster.command(0, &[&create[..], &limits].concat());
     }

@@ -16,7 +16,6 @@ use std::{
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_base::feature::FEATURE_LEVEL;
-use andante_campaign::token::TOKEN_V2_BYTES;
 use andante_client::{CallError, Client, Reported};
 use andante_cluster::env::Env;
 use andante_server::node::{Node, NodeConfig};
@@ -27,6 +26,7 @@ use andante_testkit::{
 use andante_tools::verify::MIN_STREAM_MS;
 use serde_json::Value;
 use tokio::runtime::Runtime;
+use tonic::{Code, Status};
 
 use crate::{
     common::{ANDANTE, Mode, Workload, repository, succeed, workload},
@@ -136,10 +136,6 @@ impl Ranker {
         Self { clients, runtime }
     }
 
-    fn request() -> v1::ScoreRequest {
-        workload::request([Self::CAMPAIGN]).into_score_request()
-    }
-
     /// Gets a token from a finished slate.
     fn slate_token(&self, node: usize) -> Vec<u8> {
         let request = || workload::request([Self::CAMPAIGN]);
@@ -147,23 +143,15 @@ impl Ranker {
         until("a placement", || place().expect("builds a slate").pop()).token
     }
 
-    fn offers(&self, node: usize) -> Result<Vec<v1::Offer>, CallError> {
-        Ok(self.runtime.block_on(self.clients[node].score(Self::request()))?.offers)
-    }
-
-    fn claim(&self, node: usize, quote: Vec<u8>) -> Result<v1::ClaimResult, CallError> {
-        let history = Some(v1::PromotionHistory::default());
-        let request = v1::ClaimRequest { quotes: vec![quote], history, ..Default::default() };
-        Ok(self.runtime.block_on(self.clients[node].claim(request))?.results.remove(0))
-    }
-
-    /// Gets an offer from one node and claims it on another.
-    fn claimed_token(&self, offering: usize, claiming: usize) -> Vec<u8> {
-        let offer = until("an offer", || self.offers(offering).expect("offers are supported").pop());
-        let claimed = self.claim(claiming, offer.quote).expect("claims are supported");
-        let token = claimed.placement.unwrap_or_else(|| panic!("{}", claimed.detail)).token;
-        assert_eq!(token.len(), TOKEN_V2_BYTES);
-        token
+    /// Gets the scores from one node, and has another finish a proposal that follows them.
+    fn proposed_token(&self, scoring: usize, finishing: usize) -> Result<Option<Vec<u8>>, CallError> {
+        let slate = v1::BuildSlateRequest { own_slate: true, ..workload::request([Self::CAMPAIGN]) };
+        let proposal = (1..=slate.slate_length).collect();
+        let request = v1::GetScoresRequest { slate: Some(slate), explain: false };
+        let seed = self.runtime.block_on(self.clients[scoring].get_scores(&request))?.seed;
+        let request = v1::FinishSlateRequest { slate: request.slate, proposal, seed };
+        let finished = self.runtime.block_on(self.clients[finishing].finish_slate(&request))?.slate.expect("a slate");
+        Ok(finished.placements().next().map(|placement| placement.token.clone()))
     }
 
     /// Sends the last report of a play. A DUPLICATE that stems from a retry of this call counts as `expected`.
@@ -184,22 +172,20 @@ impl Ranker {
 
     /// Uses a new node while the next node is still old. It bills two tokens.
     fn use_mixed_cluster(&self, node: usize) {
-        // Each program accepts the quotes and the tokens of the other.
+        // Each program accepts the tokens of the other.
         let old = node + 1;
-        self.end_play(node, &self.claimed_token(node, old), PLAYED, OutcomeStatus::Billed);
-        self.end_play(old, &self.claimed_token(old, node), SKIPPED_LATE, OutcomeStatus::Billed);
+        self.end_play(node, &self.slate_token(old), PLAYED, OutcomeStatus::Billed);
+        self.end_play(old, &self.slate_token(node), SKIPPED_LATE, OutcomeStatus::Billed);
         self.end_play(old, &self.slate_token(node), SKIPPED_EARLY, OutcomeStatus::Released);
+        for (asked, code) in [(old, Code::Unimplemented), (node, Code::FailedPrecondition)] {
+            let refusal = self.proposed_token(asked, asked).expect_err("neither program takes proposals yet");
+            assert_eq!(refusal.status().map(Status::code), Some(code));
+        }
     }
 
-    /// Uses offers in the upgraded cluster, and bills a token from before the upgrade.
+    /// Uses proposals in the upgraded cluster, and bills a token from before the upgrade.
     fn use_upgraded_cluster(&self, old_token: &[u8]) {
-        let new_token = || self.claimed_token(0, 1);
-        let with_history = v1::ScoreRequest { history: Some(Default::default()), ..Self::request() };
-        for client in &self.clients {
-            let uses_history =
-                || self.runtime.block_on(client.score(with_history.clone())).expect("scores").used_history;
-            until("a node to use the history", || uses_history().then_some(()));
-        }
+        let new_token = || until("a placement", || self.proposed_token(0, 1).ok()?);
         let price_micros = Self::spec().price_micros;
         for token in [old_token, &new_token()] {
             let reported = self.end_play(2, token, PLAYED, OutcomeStatus::Billed);

@@ -16,9 +16,8 @@ use crate::common::files;
 const SUITE: &str = "commands";
 const SCORE: &str = "score --listener anna --market SE --candidate a:1,b:1,c:1,d:1,e:1,hit:0.999 --slate-length 5";
 /// Each placeholder, with the command and its options that give a new value, and the value's place in the result.
-const PLACEHOLDERS: [(&str, &str, &str, &str); 3] = [
+const PLACEHOLDERS: [(&str, &str, &str, &str); 2] = [
     ("{token}", SCORE, "--build-slate", "/tracks/4/placement/token"),
-    ("{quote}", SCORE, "--offers", "/offers/0/quote"),
     ("{access}", "access token create spare", "--role score", "/access_token/id"),
 ];
 

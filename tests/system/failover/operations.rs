@@ -11,8 +11,7 @@ const REMOVED: i32 = 71;
 /// Runs an operation through the first node, and checks that it ends as done.
 #[track_caller]
 pub(crate) fn operate(cluster: &Cluster, args: &[&str]) {
-    let ended =
-        cluster.json(0, &[&["cluster"], args, &["--wait", "--reason", "a test", "--timeout-ms", "60000"]].concat());
+    let ended = cluster.json(0, &[&["cluster"], args, &["--wait", "--reason", "a test", "--timeout", "60s"]].concat());
     assert_eq!(ended["state"], "done", "{ended}");
 }
 
@@ -62,7 +61,7 @@ fn move_drain_and_replace(mode: &Mode, moves: usize) -> Periods {
 
     operate(&cluster, &["drain", &drained]);
     operate(&cluster, &["uncordon", &drained]);
-    operate(&cluster, &["apply"]);
+    operate(&cluster, &["rebalance"]);
     operate(&cluster, &["decommission", &decommissioned]);
     assert_eq!(cluster.until_ended(3).code(), Some(REMOVED));
     let emptying = load.end_period("while nodes were drained and decommissioned");

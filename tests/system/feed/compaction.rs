@@ -23,7 +23,7 @@ fn no_view_changes_when_compactions_are_killed_or_run_beside_each_other_and_an_e
         let mut exporter = plays.spawn("feed run export --decisions 100% --every 1s");
         exporter.until_it_prints("recording", 1);
         billed += plays.bill(2 * CAMPAIGNS).len() as u64;
-        super::export::stream_an_offer(&plays, &format!("listener-{round}"), true);
+        super::export::stream_a_placement(&plays, &format!("listener-{round}"), true);
         exporter.until_it_prints("wrote claims", 1);
         exporter.terminate();
     }

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, fs};
 
 use andante_api::v1;
-use andante_client::ClaimOptions;
 use andante_testkit::cluster::until;
 use serde_json::{Value, json};
 
@@ -20,13 +19,14 @@ fn documented(table: &str) -> Vec<Value> {
     columns.lines().take_while(|line| *line != ");").map(words).collect()
 }
 
-/// Claims the offer of the first campaign for a listener, and reports a stream.
-pub(super) fn stream_an_offer(plays: &Plays, listener: &str, hold_out: bool) {
-    let token = until("a placed offer", || {
-        let request = v1::ScoreRequest { listener_id: listener.into(), arm: 2, ..request([0]).into_score_request() };
-        let offers = plays.runtime.block_on(plays.client.score(request)).ok()?.offers;
-        let claim = plays.client.claim_offers(&offers, ClaimOptions { hold_out, ..ClaimOptions::default() });
-        Some(plays.runtime.block_on(claim).ok()?.pop()?.placement?.token)
+/// Gets a placement of the first campaign for a listener, and reports a stream.
+pub(super) fn stream_a_placement(plays: &Plays, listener: &str, hold_out: bool) {
+    let hold_out_share = if hold_out { 0.5 } else { 0.0 };
+    let named = v1::BuildSlateRequest { listener_id: listener.into(), arm: 2, ..request([0]) };
+    let request = v1::BuildSlateRequest { hold_out: Some(hold_out), hold_out_share, ..named };
+    let token = until("a placement", || {
+        let slate = plays.runtime.block_on(plays.client.request_slate(&request)).ok()?;
+        Some(slate.placements().chain(&slate.held_out).next()?.token.clone())
     });
     plays.runtime.block_on(plays.client.report(vec![stream(token)])).expect("the report is answered");
 }
@@ -38,15 +38,15 @@ fn the_files_have_the_documented_columns_and_answer_the_queries_of_the_guide() {
     let plays = Plays::start(1, 2);
     let earlier = plays.bill(10).len();
     // The first order reaches the files in an opening row, and the second one in a change.
-    plays.exits(0, "campaign update load-0 --label order=PO-7 --display-name Spring");
+    plays.exits(0, "campaign update load-0 --tag order=PO-7 --display-name Spring");
     let mut exporter = plays.spawn("feed run export --all-outcomes --decisions 100% --every 1s --json");
     exporter.until_it_prints("recording", 1);
     let tokens = plays.bill(10);
     plays.reverse(&tokens[..2]);
-    stream_an_offer(&plays, "anna", false);
-    stream_an_offer(&plays, "ben", true);
+    stream_a_placement(&plays, "anna", false);
+    stream_a_placement(&plays, "ben", true);
     plays.exits(0, "campaign pause load-1");
-    plays.exits(0, "campaign update load-2 --label order=PO-8");
+    plays.exits(0, "campaign update load-2 --tag order=PO-8");
     let query = |sql: &str| duckdb.query(plays.cluster.dir(), sql);
     // The claim of the hold-out is the node's last record.
     until("the file of the last claim", || {

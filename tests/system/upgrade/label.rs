@@ -4,11 +4,14 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::Write,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
-use andante_api::{json::token_to_text, v1};
+use andante_api::{
+    json::{token_from_text, token_to_text},
+    v1,
+};
 use andante_client::Client;
 use andante_testkit::{
     cluster::{Cluster, until},
@@ -17,6 +20,7 @@ use andante_testkit::{
 };
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
+use tonic::Code;
 
 use super::{
     LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, REFUSED, Release, assert_equal_replicas, level, new_command,
@@ -37,6 +41,8 @@ fn words(line: &str) -> Vec<&str> {
 struct Label {
     client: Client,
     runtime: Runtime,
+    released: PathBuf,
+    addresses: String,
     log: File,
     /// The number of logged plays of each campaign.
     played: BTreeMap<String, u64>,
@@ -58,25 +64,52 @@ impl Label {
         let client = mode.client(&runtime, cluster.addresses());
         fs::create_dir(cluster.dir().join("plays")).expect("creates");
         let log = File::create(cluster.dir().join("plays/today.jsonl")).expect("creates");
-        Self { client, runtime, log, played: BTreeMap::new() }
+        Self {
+            client,
+            runtime,
+            released: mode.program.clone(),
+            addresses: cluster.addresses().join(","),
+            log,
+            played: BTreeMap::new(),
+        }
     }
 
-    /// Claims an offer for a track, and returns its campaign and its token.
+    /// Gets a placement of a track, and returns its campaign and its token.
     fn place(&self, track: &str) -> Option<(String, Vec<u8>)> {
         // Any boost lifts the track over its rival.
         let track_ids = vec!["rival".to_owned(), track.to_owned()];
-        let relevances = vec![1.0, 0.9999];
-        let request = v1::ScoreRequest {
-            offers: true,
+        let request = v1::BuildSlateRequest {
             track_ids,
-            relevances,
+            relevances: vec![1.0, 0.9999],
             slate_length: 1,
-            ..workload::request([]).into_score_request()
+            ..workload::request([])
         };
-        let offer = self.runtime.block_on(self.client.score(request)).expect("scores").offers.pop()?;
-        let request = v1::ClaimRequest { quotes: vec![offer.quote], ..Default::default() };
-        let claimed = self.runtime.block_on(self.client.claim(request)).expect("claims").results.remove(0);
-        Some((offer.campaign, claimed.placement?.token))
+        match self.runtime.block_on(self.client.request_slate(&request)) {
+            Ok(slate) => {
+                slate.placements().next().map(|placement| (placement.campaign.clone(), placement.token.clone()))
+            }
+            Err(error) if error.status().is_some_and(|status| status.code() == Code::Unimplemented) => {
+                self.place_in_slot(track)
+            }
+            Err(error) => panic!("{error}"),
+        }
+    }
+
+    /// The same with the command line of a release that has no `BuildSlate`.
+    fn place_in_slot(&self, track: &str) -> Option<(String, Vec<u8>)> {
+        let listener = workload::request([]).listener_id;
+        let line = format!(
+            "score --listener {listener} --market SE --candidate rival:1,{track}:0.9999 --slate-length 1 --slots 1"
+        );
+        let mut command = Command::new(&self.released);
+        let output =
+            command.args(words(&line)).args(["--json", "--timeout", "60s", "--addr", &self.addresses]).output();
+        let reply: Value = serde_json::from_slice(&output.expect("runs").stdout).expect("JSON");
+        let placement = &reply["placements"][0];
+        Some((
+            placement["campaign"].as_str()?.to_owned(),
+            token_from_text(placement["token"].as_str()?).expect("a token"),
+        ))
     }
 
     /// Appends new plays of both tracks to the log.
@@ -171,9 +204,13 @@ fn upgrade_with_a_label((released_level, commit): Release) {
     assert_eq!(fs::read(cluster.dir().join("progress/rejects.jsonl")).unwrap_or_default(), b"");
 
     assert!(selected.is_string() && selection(&cluster) == selected);
-    let account = new_command(&cluster, &words("owner get north --json")).stdout;
-    let account: Value = serde_json::from_slice(&account).expect("JSON");
-    assert_eq!(account["owner"]["paid_micros"], 20_000_000, "{account}");
+    // The leader moves the owners of level 5 to their accounts in the background.
+    let account = until("the payment to be in the account", || {
+        let account = new_command(&cluster, &words("owner get north --json")).stdout;
+        let account: Value = serde_json::from_slice(&account).expect("JSON");
+        assert_eq!(account["usage"]["free_credit_micros"], 30_000_000, "{account}");
+        (account["owner"]["paid_micros"] == 20_000_000).then_some(account)
+    });
     assert_eq!(account["usage"]["free_credit_micros"], 30_000_000, "{account}");
     assert_eq!([book(&cluster, 0, "30.01"), book(&cluster, 0, "30.00")], [Some(REFUSED), Some(0)]);
     assert_equal_replicas(&mut cluster);
