@@ -5,7 +5,7 @@ use andante_api::v1::{self, Placement};
 use super::{CallError, candidates::Candidate};
 
 /// The tracks to play, and what their promotion cost the listener.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Slate {
     /// The tracks, in the order of play. Report an outcome for each one that has a placement.
@@ -45,7 +45,7 @@ impl Slate {
 
     pub(super) fn unpromoted(tracks: &[Candidate<'_>], error: Option<CallError>) -> Self {
         let tracks = tracks.iter().map(RankedTrack::unpromoted).collect();
-        Self { tracks, displaced: Vec::new(), held_out: Vec::new(), listener_cost: 0.0, error }
+        Self { tracks, error, ..Self::default() }
     }
 
     /// Reads the reply to a request with these candidates.

@@ -18,7 +18,7 @@ mod scores {
 
 use std::{path::Path, process::Command, time::Duration};
 
-use andante_api::v1::{BuildSlateRequest, BuildSlateResponse, CampaignSpec, ImportCampaignsRequest, PromotionHistory};
+use andante_api::v1::{BuildSlateResponse, CampaignSpec, ImportCampaignsRequest, PromotionHistory};
 use andante_testkit::served::Served;
 use andante_tools::{bench::Mix, load::Flow};
 use andante_virtual_time::now_ms;
@@ -183,7 +183,7 @@ fn request(row: &Row, number: u64) -> Bytes {
     if row.candidates == 0 {
         return Bytes::new();
     }
-    let mut request = BuildSlateRequest::like(mix(row.candidates).request(number));
+    let mut request = mix(row.candidates).request(number);
     if row.has_history {
         let entries =
             (0..HISTORY_ENTRIES).map(|at| (format!("work-{:06}", (number + at * 7) % 500), now_ms() - HOUR_MS));

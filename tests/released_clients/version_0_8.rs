@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use andante::client::{
-    BatcherConfig, CancellationToken, ClaimOptions, Client, ClientConfig, Deadlines, History, HoldOut, OutcomeBatcher,
-    RankRequest, Slate, event, placement_id, v1,
+    BatcherConfig, CancellationToken, Client, ClientConfig, Deadlines, History, HoldOut, OutcomeBatcher, RankRequest,
+    Slate, event, placement_id, v1,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ pub(crate) async fn run(address: &str) {
     client.create_feed_reader(&reader).await.unwrap();
     play_and_reverse(&client).await;
     keep_a_history(&client).await;
-    hold_out_step_by_step(&client).await;
+    hold_out(&client).await;
     read_the_feed(&client).await;
     keep_an_account(&client).await;
     play_without_promotion(&client).await;
@@ -90,20 +90,16 @@ async fn keep_a_history(client: &Client) {
     assert_eq!(stored.promoted_recently(), 0);
 }
 
-async fn hold_out_step_by_step(client: &Client) {
+async fn hold_out(client: &Client) {
     let half = HoldOut::new(0.5, "salt").unwrap();
-    assert_eq!(half.claim_options("cleo").hold_out, half.contains("cleo"));
-    let options = ClaimOptions { hold_out: true, ..half.claim_options("cleo") };
-    let request = RankRequest { slate_length: 2, ..request("cleo") };
-    let ranking = until(async || {
-        let mut ranking = client.rank(&request).await.unwrap();
-        let offers: Vec<v1::Offer> = ranking.tracks()[..2].iter().filter_map(|track| track.offer.clone()).collect();
-        ranking.apply_claims(client.claim_offers(&offers, options).await.unwrap());
-        Some(ranking).filter(|ranking| ranking.held_out().count() == 1)
+    let listener = (0..).map(|number| format!("cleo-{number}")).find(|listener| half.contains(listener)).unwrap();
+    // The upgrade step of 0.9.0 has replaced offers and claims here.
+    let slate = until(async || {
+        let slate = client.build_slate(&request(&listener), 2, &half).await;
+        Some(slate).filter(|slate| slate.held_out.len() == 1)
     })
     .await;
-    assert_eq!([&ranking.tracks()[0].track_id, &ranking.tracks()[1].track_id], ["hit", "other"]);
-    assert!(!ranking.protects("hit"));
+    assert_eq!(ids(&slate), ["hit", "other"]);
 }
 
 async fn read_the_feed(client: &Client) {

@@ -8,7 +8,9 @@ use andante_virtual_time::wait_a_moment;
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::{AMPLE, claim, client, event, offers::candidates, request, scripted::Scripted};
+use crate::{
+    AMPLE, affinity::order_of, client, event, request, scripted::Scripted, slate, slates::candidates, warm_client,
+};
 
 async fn build_slate(client: &Client, request: &RankRequest) -> Result<(), CallError> {
     client.build_slate(request, 2, &HoldOut::default()).await.error.map_or(Ok(()), Err)
@@ -62,20 +64,16 @@ async fn an_outage_begins_and_ends_behind_a_proxy_that_routes_by_a_header() {
 #[tokio::test(start_paused = true)]
 async fn a_node_keeps_its_calls_after_it_has_failed_those_with_an_odd_header() {
     let nodes = [Scripted::start().await, Scripted::start().await];
-    nodes[0].screen_scores(|trace_parent, _| trace_parent.map(|_| Code::Internal));
-    let client = client(&[&nodes[0], &nodes[1]]);
+    let order = order_of(&nodes, &slate().listener_id);
+    nodes[order[0]].screen_scores(|trace_parent, _| trace_parent.map(|_| Code::Internal));
+    let client = warm_client(&nodes.each_ref()).await;
     let odd = client.with_header("traceparent", "odd").unwrap();
-    // The second node is slow once, so the client prefers the first one unless it has ejected that.
-    nodes[1].ignore_scores();
-    while nodes[1].seen(|seen| seen.claims.len()) == 0 {
-        let _unanswered = client.claim(claim()).await;
-    }
-    nodes[1].answer_scores();
     for _ in 0..5 {
-        odd.claim(claim()).await.unwrap_err();
-        client.claim(claim()).await.unwrap();
+        odd.request_slate(&slate()).await.unwrap();
+        client.request_slate(&slate()).await.unwrap();
     }
-    assert_eq!(nodes[1].seen(|seen| seen.claims.len()), 1);
+    // The listener's second node gets only the retries of the odd calls.
+    assert_eq!(nodes[order[1]].seen(|seen| (seen.slates.len(), seen.trace_parents.len())), (5, 5));
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,7 +81,7 @@ async fn headers_that_would_break_the_shared_connection_are_not_sent() {
     let node = Scripted::start().await;
     let value = "x".repeat(9_000);
     let odd = client(&[&node]).with_header("a", &value).unwrap().with_header("b", &value).unwrap();
-    let error = odd.score(request()).await.unwrap_err();
+    let error = odd.get_scores(&request()).await.unwrap_err();
     assert!(matches!(&error, CallError::Refused(status) if status.code() == Code::InvalidArgument), "{error}");
     assert_eq!(node.seen(|seen| seen.scores), 0);
 }

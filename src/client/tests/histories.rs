@@ -1,13 +1,9 @@
 //! What a history keeps, and which requests carry it.
 
 use andante_api::v1::{Placement, PromotionHistory};
-use andante_client::{ClaimOptions, History, HoldOut, RankRequest, Ranking, Slate};
+use andante_client::{History, HoldOut, RankRequest, RankedTrack, Scores, Slate};
 
-use crate::{
-    client,
-    offers::{candidates, offer},
-    scripted::Scripted,
-};
+use crate::{client, scripted::Scripted, slates::candidates};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const DAY_MS: u64 = 86_400_000;
@@ -21,9 +17,8 @@ fn slate(promoted: &str, held_out: &str) -> Slate {
         token: token.into(),
         ..Default::default()
     };
-    let ranking = Ranking::new([("t", 1.0)], Vec::new());
-    let mut slate = Slate::chosen(&ranking, ranking.tracks().to_vec());
-    slate.tracks[0].placement = Some(placement(promoted, "a"));
+    let mut slate = Slate::default();
+    slate.tracks.push(RankedTrack { placement: Some(placement(promoted, "a")), ..Default::default() });
     slate.held_out.push(placement(held_out, "b"));
     slate
 }
@@ -115,7 +110,7 @@ async fn an_empty_history_differs_from_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_request_and_every_claim_carries_the_history() {
+async fn every_request_carries_the_history() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
     let history = History::from_json(STORED).unwrap();
@@ -123,21 +118,17 @@ async fn every_request_and_every_claim_carries_the_history() {
     let calls = client.with_history(&history);
     let request = RankRequest { skipped_track_ids: vec!["a".into()], ..candidates() };
     let nobody = HoldOut::default();
-    let last_score = || node.seen(|seen| (seen.last_score.history.clone(), seen.last_score.promoted_recently));
 
     calls.build_slate(&request, 2, &nobody).await;
     calls.build_own_slate(&request, 2, &[], &nobody).await;
-    calls.rank(&request).await.unwrap();
-    assert_eq!(last_score(), expected);
-    calls.claim_offers(&[offer("c")], ClaimOptions::default()).await.unwrap();
+    calls.build_scored_slate(&request, |_: &Scores| vec!["b".to_owned()], &[], &nobody).await;
 
-    let (slates, claims) = node.seen(|seen| (seen.slates.clone(), seen.claims.clone()));
-    assert_eq!((slates.len(), claims.len()), (2, 1));
+    let mut slates = node.seen(|seen| seen.slates.clone());
+    slates.extend(node.seen(|seen| seen.last_score.slate.clone()));
+    slates.extend(node.seen(|seen| seen.finishes[0].slate.clone()));
+    assert_eq!(slates.len(), 4);
     for sent in slates {
         assert_eq!(sent.skipped_track_ids, ["a", "d"]);
-        assert_eq!((sent.history, sent.promoted_recently), expected);
-    }
-    for sent in claims {
         assert_eq!((sent.history, sent.promoted_recently), expected);
     }
 }

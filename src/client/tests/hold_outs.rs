@@ -1,13 +1,9 @@
-//! The hold-out group, and how its claims are made.
+//! The hold-out group, and what its requests say.
 
-use andante_api::v1::{ClaimRequest, ClaimResult, ClaimStatus, Placement, ScoreResponse};
-use andante_client::{ClaimOptions, HoldOut, RankRequest};
+use andante_api::v1::{BuildSlateRequest, BuildSlateResponse, Placement};
+use andante_client::{HoldOut, RankRequest};
 
-use crate::{
-    client,
-    offers::{candidates, offer, order},
-    scripted::Scripted,
-};
+use crate::{client, scripted::Scripted, slates::candidates};
 
 /// The Python and Java tests read the same file. A listener is held out by every share above their point.
 const POINTS: &str = include_str!("hold_outs.tsv");
@@ -35,8 +31,8 @@ fn each_salt_holds_out_its_own_share_of_the_listeners() {
 }
 
 #[test]
-fn a_share_of_zero_measures_nothing_and_a_share_out_of_range_is_named() {
-    assert_eq!(HoldOut::new(0.0, "spring").unwrap().claim_options("anna"), ClaimOptions::default());
+fn a_share_of_zero_holds_out_nobody_and_a_share_out_of_range_is_named() {
+    assert!(!HoldOut::new(0.0, "spring").unwrap().contains("anna"));
     for share in [-0.1, 1.0, 10.0, f64::NAN] {
         let error = HoldOut::new(share, "").unwrap_err().to_string();
         assert!(error.contains("at least 0 and below 1") && error.ends_with(&share.to_string()), "{error}");
@@ -44,29 +40,19 @@ fn a_share_of_zero_measures_nothing_and_a_share_out_of_range_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn both_groups_make_the_same_claim_and_only_one_gets_the_lift() {
+async fn both_groups_make_the_same_request_and_only_one_gets_hold_outs() {
     let hold_out = HoldOut::new(0.5, "").unwrap();
-    for (is_held_out, expected_order, expected_hold_outs) in [(false, "dabc", ""), (true, "abcd", "d")] {
+    let node = Scripted::start().await;
+    for is_held_out in [false, true] {
         let mut listeners = (0..).map(|number| format!("listener-{number}"));
         let listener_id = listeners.find(|listener| hold_out.contains(listener) == is_held_out).unwrap();
-        let node = Scripted::start().await;
-        node.score(Ok(ScoreResponse { offers: vec![offer("c"), offer("d")], ..Default::default() }));
-        let placement = Placement { track_id: "d".into(), hold_out: is_held_out, ..Default::default() };
-        node.claim(Ok(vec![
-            ClaimResult { status: ClaimStatus::FrequencyCap.into(), ..Default::default() },
-            ClaimResult { status: ClaimStatus::Placed.into(), placement: Some(placement), ..Default::default() },
-        ]));
-        let client = client(&[&node]);
-        let options = ClaimOptions { slate_size: 2, ..hold_out.claim_options(&listener_id) };
-        let mut ranking = client.rank(&RankRequest { listener_id, ..candidates() }).await.unwrap();
-        ranking.apply_claims(client.claim_offers(&[offer("c"), offer("d")], options).await.unwrap());
-
-        let quotes = vec!["c".into(), "d".into()];
-        let claim =
-            ClaimRequest { quotes, slate_size: 2, measures_lift: true, hold_out_share: 0.5, ..Default::default() };
-        assert_eq!(node.seen(|seen| seen.claims.clone()), [ClaimRequest { hold_out: is_held_out, ..claim }]);
-        assert_eq!(order(&ranking), expected_order);
-        let hold_outs: String = ranking.held_out().map(|placement| placement.track_id.as_str()).collect();
-        assert_eq!(hold_outs, expected_hold_outs);
+        let held_out = vec![Placement { hold_out: true, ..Default::default() }; usize::from(is_held_out)];
+        node.slate(Ok(BuildSlateResponse { held_out: held_out.clone(), ..Default::default() }));
+        let slate = client(&[&node]).build_slate(&RankRequest { listener_id, ..candidates() }, 2, &hold_out).await;
+        assert_eq!(slate.held_out, held_out);
     }
+    let [promoted, held_out] = node.seen(|seen| [seen.slates[0].clone(), seen.slates[1].clone()]);
+    assert_eq!((promoted.hold_out_share, promoted.hold_out), (0.5, Some(false)));
+    let listener_id = held_out.listener_id.clone();
+    assert_eq!(held_out, BuildSlateRequest { listener_id, hold_out: Some(true), ..promoted });
 }

@@ -1,12 +1,13 @@
 //! The client library against nodes with scripted answers.
 
+mod affinity;
 mod callers;
 mod histories;
 mod hold_outs;
-mod offers;
 mod outages;
 mod own_slates;
 mod reversals;
+mod scored_slates;
 mod scripted;
 mod slates;
 
@@ -22,8 +23,7 @@ use std::{
 use andante_api::{
     DOMAIN, reason,
     v1::{
-        Candidate, ClaimRequest, Coverage, MissingReason, MissingShard, Offer, OutcomeEvent, OutcomeKind,
-        OutcomeStatus, ScoreRequest, ScoreResponse,
+        BuildSlateRequest, Candidate, FinishSlateRequest, GetScoresRequest, OutcomeEvent, OutcomeKind, OutcomeStatus,
     },
 };
 use andante_client::{
@@ -49,26 +49,38 @@ fn client(nodes: &[&Scripted]) -> Client {
     Client::connect(caller_env(), config(nodes)).unwrap()
 }
 
+/// A client that has heard from all its nodes.
+async fn warm_client(nodes: &[&Scripted]) -> Client {
+    let client = client(nodes);
+    // Unlike a slate, this call waits for the nodes' first health checks.
+    client.server_info().await.unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    client
+}
+
 /// An address that refuses connections.
 fn closed_address() -> String {
     PipeListener::on_new_port().addr.to_string()
 }
 
-fn request() -> ScoreRequest {
+fn slate() -> BuildSlateRequest {
     let candidates = vec![Candidate { track_id: "t".into(), relevance: 1.0 }];
-    ScoreRequest {
+    BuildSlateRequest {
         listener_id: "l".into(),
         surface: "radio".into(),
         market: "SE".into(),
         candidates,
-        offers: true,
         slate_length: 1,
         ..Default::default()
     }
 }
 
-fn claim() -> ClaimRequest {
-    ClaimRequest { quotes: vec![vec![1]], ..Default::default() }
+fn request() -> GetScoresRequest {
+    GetScoresRequest { slate: Some(slate()), explain: false }
+}
+
+fn finish() -> FinishSlateRequest {
+    FinishSlateRequest { slate: Some(slate()), proposal: vec![0], seed: 0 }
 }
 
 fn refusal(code: Code, reason: &str) -> Status {
@@ -89,60 +101,51 @@ fn event(token: u8) -> OutcomeEvent {
     }
 }
 
-/// A reply with this many offers, and a missing shard if there is a reason.
-fn reply(offers: usize, missing: Option<MissingReason>) -> ScoreResponse {
-    ScoreResponse {
-        offers: vec![Offer::default(); offers],
-        coverage: Some(Coverage {
-            missing: missing.iter().map(|reason| MissingShard { shard: 1, reason: *reason as i32 }).collect(),
-            ..Default::default()
-        }),
-        ..Default::default()
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_refused_connection_costs_only_the_time_to_try_the_next_address() {
     let node = Scripted::start().await;
     let addresses = [closed_address(), closed_address(), node.addr.to_string()];
     let client = Client::connect(caller_env(), ClientConfig::new(addresses)).unwrap();
     for _ in 0..20 {
-        client.score(request()).await.unwrap();
-        client.claim(claim()).await.unwrap();
+        client.get_scores(&request()).await.unwrap();
+        client.finish_slate(&finish()).await.unwrap();
         client.server_info().await.unwrap();
         assert!(client.report(vec![event(1)]).await.unwrap()[0].acknowledged());
     }
-    assert_eq!(node.seen(|seen| (seen.scores, seen.claims.len(), seen.infos)), (20, 20, 20));
+    assert_eq!(node.seen(|seen| (seen.scores, seen.finishes.len(), seen.infos)), (20, 20, 20));
 }
 
 #[tokio::test(start_paused = true)]
 async fn which_answer_is_retried_for_which_call() {
     let unavailable = || refusal(Code::Unavailable, reason::UNAVAILABLE);
-    // Answer, whether it is tried again: a claim, a score, a read, a report.
+    // Answer, whether it is tried again.
     let table = [
-        (unavailable(), [true, true, true, true]),
-        (refusal(Code::Unavailable, reason::DRAINING), [true, true, true, true]),
-        (refusal(Code::ResourceExhausted, reason::OVERLOADED), [true, true, true, true]),
-        (refusal(Code::Unknown, reason::UNKNOWN_FATE), [false, true, true, true]),
-        (refusal(Code::Internal, reason::INTERNAL), [false, true, true, true]),
-        (Status::unavailable("no words of ours"), [false, true, true, true]),
-        (refusal(Code::InvalidArgument, reason::INVALID_REQUEST), [false; 4]),
-        (refusal(Code::FailedPrecondition, reason::REQUEST_REUSED), [false; 4]),
-        (Status::unauthenticated("who are you"), [false; 4]),
+        (unavailable(), true),
+        (refusal(Code::Unavailable, reason::DRAINING), true),
+        (refusal(Code::ResourceExhausted, reason::OVERLOADED), true),
+        (refusal(Code::Unknown, reason::UNKNOWN_FATE), true),
+        (refusal(Code::Internal, reason::INTERNAL), true),
+        (Status::unavailable("no words of ours"), true),
+        (refusal(Code::InvalidArgument, reason::INVALID_REQUEST), false),
+        (refusal(Code::FailedPrecondition, reason::REQUEST_REUSED), false),
+        (Status::unauthenticated("who are you"), false),
     ];
     for (status, again) in table {
         let node = Scripted::start().await;
         let client = client(&[&node]);
         node.score(Err(status.clone()));
-        assert_eq!(client.score(request()).await.is_ok(), again[1], "{status:?}");
-        assert_eq!(node.seen(|seen| seen.scores), 1 + usize::from(again[1]), "{status:?}");
-        node.claim(Err(status.clone()));
-        assert_eq!(client.claim(claim()).await.is_ok(), again[0], "{status:?}");
-        assert_eq!(node.seen(|seen| seen.claims.len()), 1 + usize::from(again[0]), "{status:?}");
+        assert_eq!(client.get_scores(&request()).await.is_ok(), again, "{status:?}");
+        assert_eq!(node.seen(|seen| seen.scores), 1 + usize::from(again), "{status:?}");
+        node.finish(Err(status.clone()));
+        assert_eq!(client.finish_slate(&finish()).await.is_ok(), again, "{status:?}");
+        assert_eq!(node.seen(|seen| seen.finishes.len()), 1 + usize::from(again), "{status:?}");
+        node.slate(Err(status.clone()));
+        assert_eq!(client.request_slate(&slate()).await.is_ok(), again, "{status:?}");
+        assert_eq!(node.seen(|seen| seen.slates.len()), 1 + usize::from(again), "{status:?}");
         node.info(status.clone());
-        assert_eq!(client.server_info().await.is_ok(), again[2], "{status:?}");
+        assert_eq!(client.server_info().await.is_ok(), again, "{status:?}");
         node.report(Err(status.clone()));
-        assert_eq!(client.report(vec![event(1)]).await.is_ok(), again[3], "{status:?}");
+        assert_eq!(client.report(vec![event(1)]).await.is_ok(), again, "{status:?}");
     }
 }
 
@@ -203,9 +206,11 @@ async fn a_node_that_stops_in_order_fails_no_call_and_is_not_held_up() {
         let mut leaving = Scripted::start().await;
         let client = client(&[&staying, &leaving]);
         let over = AtomicBool::new(false);
-        let callers = (0..32).map(|_| async {
+        let callers = (0..32).map(async |caller: u32| {
+            let slate = Some(BuildSlateRequest { listener_id: caller.to_string(), ..slate() });
+            let request = GetScoresRequest { slate, explain: false };
             while !over.load(Ordering::Relaxed) {
-                client.score(request()).await.expect("no call fails");
+                client.get_scores(&request).await.expect("no call fails");
             }
         });
         let stopping = async {
@@ -223,10 +228,10 @@ async fn a_node_that_stops_in_order_fails_no_call_and_is_not_held_up() {
 async fn the_deadline_is_sent_and_kept_by_this_side_too() {
     let node = Scripted::start().await;
     node.ignore_scores();
-    let deadlines = Deadlines { claim: Duration::from_millis(80), ..Deadlines::default() };
+    let deadlines = Deadlines { slate: Duration::from_millis(80), ..Deadlines::default() };
     let client = Client::connect(caller_env(), ClientConfig { deadlines, ..config(&[&node]) }).unwrap();
     let begun = Instant::now();
-    let error = client.claim(claim()).await.unwrap_err();
+    let error = client.finish_slate(&finish()).await.unwrap_err();
     assert!(begun.elapsed() >= Duration::from_millis(80) && begun.elapsed() < AMPLE);
     assert!(matches!(error, CallError::Unknown { .. }), "{error}");
     assert!(error.to_string().contains("80ms"), "{error}");
@@ -250,27 +255,6 @@ async fn unreachable_addresses_are_named_at_once_or_after_the_deadline() {
     let begun = Instant::now();
     let error = Client::connect(caller_env(), config).unwrap().server_info().await.unwrap_err();
     assert!(matches!(error, CallError::Unreachable(_)) && begun.elapsed() < AMPLE / 2, "{error}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_incomplete_reply_is_completed_unless_the_caller_takes_it_as_it_is() {
-    for (accepts_incomplete, offers) in [(false, 1), (true, 2)] {
-        let node = Scripted::start().await;
-        node.score(Ok(reply(2, Some(MissingReason::NoLeader))));
-        node.score(Ok(reply(1, None)));
-        let client = Client::connect(caller_env(), ClientConfig { accepts_incomplete, ..config(&[&node]) }).unwrap();
-        assert_eq!(client.score(request()).await.unwrap().offers.len(), offers);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_incomplete_reply_is_better_than_an_error() {
-    let node = Scripted::start().await;
-    node.score(Ok(reply(1, Some(MissingReason::Catalog))));
-    node.score(Err(refusal(Code::InvalidArgument, reason::INVALID_REQUEST)));
-    let answer = client(&[&node]).score(request()).await.unwrap();
-
-    assert_eq!((answer.offers.len(), node.seen(|seen| seen.scores)), (1, 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,11 +305,11 @@ async fn the_token_goes_along_with_each_call_and_shows_nowhere() {
     let node = Scripted::start().await;
     let client =
         Client::connect(caller_env(), ClientConfig { token: Some("s3cret".into()), ..config(&[&node]) }).unwrap();
-    client.score(request()).await.unwrap();
+    client.get_scores(&request()).await.unwrap();
     client.report(vec![event(1)]).await.unwrap();
     assert_eq!(node.seen(|seen| seen.authorizations.clone()), ["Bearer s3cret", "Bearer s3cret"]);
     node.score(Err(Status::unauthenticated("no")));
-    let error = client.score(request()).await.unwrap_err();
+    let error = client.get_scores(&request()).await.unwrap_err();
     assert!(!format!("{error:?} {error} {client:?}").contains("s3cret"));
 }
 
@@ -334,8 +318,8 @@ async fn a_header_goes_with_every_attempt_of_the_client_that_has_it() {
     let node = Scripted::start().await;
     let client = Client::connect(caller_env(), config(&[&node])).unwrap();
     node.score(Err(Status::unavailable("try again")));
-    client.with_header("Traceparent", "00-a-b-01").unwrap().score(request()).await.unwrap();
-    client.score(request()).await.unwrap();
+    client.with_header("Traceparent", "00-a-b-01").unwrap().get_scores(&request()).await.unwrap();
+    client.get_scores(&request()).await.unwrap();
     assert_eq!(node.seen(|seen| seen.trace_parents.clone()), ["00-a-b-01", "00-a-b-01"]);
     for (name, value) in [("Authorization", "x"), ("grpc-timeout", "1S"), ("a b", "x"), ("a", "x\n"), ("a", "é")] {
         assert!(client.with_header(name, value).unwrap_err().to_string().contains(name));
@@ -355,11 +339,11 @@ async fn a_refused_call_is_repeated_only_if_the_token_has_a_successor() {
         let config = ClientConfig { token: Some("old".into()), reread_token: Some(reread_token), ..config(&[&node]) };
         let client = Client::connect(caller_env(), config).unwrap();
         node.score(Err(Status::unauthenticated("revoked")));
-        assert_eq!(client.score(request()).await.is_ok(), sent.len() == 2, "{reread:?}");
+        assert_eq!(client.get_scores(&request()).await.is_ok(), sent.len() == 2, "{reread:?}");
         assert_eq!(node.seen(|seen| seen.authorizations.clone()), sent);
         // The new token has no successor.
         node.score(Err(Status::unauthenticated("revoked")));
-        assert!(matches!(client.score(request()).await, Err(CallError::Refused(_))));
+        assert!(matches!(client.get_scores(&request()).await, Err(CallError::Refused(_))));
     }
 }
 

@@ -8,8 +8,8 @@ use std::{
 };
 
 use andante_api::v1::{
-    self, OutcomeStatus, ReversalStatus, outcome_service_server as outcome, score_service_server as score,
-    server_service_server as server, slate_service_server as slate,
+    self, OutcomeStatus, ReversalStatus, outcome_service_server as outcome, server_service_server as server,
+    slate_service_server as slate,
 };
 use andante_virtual_time::{PipeListener, wait_a_moment};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
@@ -24,8 +24,8 @@ pub(crate) type Answer<T> = Result<T, Status>;
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) scores: usize,
-    pub(crate) last_score: v1::ScoreRequest,
-    pub(crate) claims: Vec<v1::ClaimRequest>,
+    pub(crate) last_score: v1::GetScoresRequest,
+    pub(crate) finishes: Vec<v1::FinishSlateRequest>,
     pub(crate) slates: Vec<v1::BuildSlateRequest>,
     pub(crate) infos: usize,
     /// The events of each Report.
@@ -42,8 +42,8 @@ pub(crate) struct Seen {
     pub(crate) trace_parents: Vec<String>,
 }
 
-/// Gets the `traceparent` and the request of a Score, and returns the code with which it fails, if it does.
-type Screen = Box<dyn Fn(Option<&str>, &v1::ScoreRequest) -> Option<Code> + Send>;
+/// Gets the `traceparent` and the request for a slate, and returns the code with which it fails, if it does.
+type Screen = Box<dyn Fn(Option<&str>, &v1::BuildSlateRequest) -> Option<Code> + Send>;
 
 /// Gets the events of a Report, and returns the error with which it fails unseen, if it does.
 type ReportScreen = Box<dyn Fn(&[v1::OutcomeEvent]) -> Option<Status> + Send>;
@@ -53,8 +53,8 @@ struct State {
     report_screen: Option<ReportScreen>,
     screen: Option<Screen>,
     seen: Seen,
-    scores: VecDeque<Answer<v1::ScoreResponse>>,
-    claims: VecDeque<Answer<Vec<v1::ClaimResult>>>,
+    scores: VecDeque<Answer<v1::GetScoresResponse>>,
+    finishes: VecDeque<Answer<v1::FinishSlateResponse>>,
     slates: VecDeque<Answer<v1::BuildSlateResponse>>,
     reports: VecDeque<Answer<Vec<v1::OutcomeResult>>>,
     reversals: VecDeque<Answer<Vec<v1::ReversalResult>>>,
@@ -66,7 +66,7 @@ pub(crate) struct Scripted {
     state: Arc<Mutex<State>>,
     /// While true, no Report is answered.
     held: watch::Sender<bool>,
-    /// While true, no Score, Claim or BuildSlate is answered.
+    /// While true, no call of SlateService is answered.
     silent: Arc<Mutex<bool>>,
     pub(crate) health: HealthReporter,
     pub(crate) addr: SocketAddr,
@@ -91,7 +91,6 @@ impl Scripted {
         let stop = CancellationToken::new();
         let Handlers { state, held, silent } = handlers.clone();
         let serving = tonic::transport::Server::builder()
-            .add_service(score::ScoreServiceServer::new(handlers.clone()))
             .add_service(slate::SlateServiceServer::new(handlers.clone()))
             .add_service(outcome::OutcomeServiceServer::new(handlers.clone()))
             .add_service(server::ServerServiceServer::new(handlers))
@@ -103,12 +102,12 @@ impl Scripted {
         Self { state, held, silent, health, addr, stop, serving }
     }
 
-    pub(crate) fn score(&self, answer: Answer<v1::ScoreResponse>) {
+    pub(crate) fn score(&self, answer: Answer<v1::GetScoresResponse>) {
         self.state.lock().unwrap().scores.push_back(answer);
     }
 
-    pub(crate) fn claim(&self, answer: Answer<Vec<v1::ClaimResult>>) {
-        self.state.lock().unwrap().claims.push_back(answer);
+    pub(crate) fn finish(&self, answer: Answer<v1::FinishSlateResponse>) {
+        self.state.lock().unwrap().finishes.push_back(answer);
     }
 
     pub(crate) fn slate(&self, answer: Answer<v1::BuildSlateResponse>) {
@@ -135,7 +134,7 @@ impl Scripted {
     /// Fails some scores before the script answers them, as a proxy does.
     pub(crate) fn screen_scores(
         &self,
-        screen: impl Fn(Option<&str>, &v1::ScoreRequest) -> Option<Code> + Send + 'static,
+        screen: impl Fn(Option<&str>, &v1::BuildSlateRequest) -> Option<Code> + Send + 'static,
     ) {
         self.state.lock().unwrap().screen = Some(Box::new(screen));
     }
@@ -145,7 +144,7 @@ impl Scripted {
         self.state.lock().unwrap().report_screen = Some(Box::new(screen));
     }
 
-    /// Scores, claims and slates are never answered.
+    /// Scores and slates are never answered.
     pub(crate) fn ignore_scores(&self) {
         *self.silent.lock().unwrap() = true;
     }
@@ -195,8 +194,8 @@ impl Handlers {
         count(&mut state.seen);
     }
 
-    /// Applies the screen and the silence to a Score, a Claim or a BuildSlate.
-    async fn admit<T>(&self, call: &Request<T>, request: &v1::ScoreRequest) -> Result<(), Status> {
+    /// Applies the screen and the silence to a call of SlateService.
+    async fn admit<T>(&self, call: &Request<T>, request: &v1::BuildSlateRequest) -> Result<(), Status> {
         let trace_parent = call.metadata().get("traceparent").map(|value| value.to_str().unwrap());
         let code = self.state.lock().unwrap().screen.as_ref().and_then(|screen| screen(trace_parent, request));
         if let Some(code) = code {
@@ -221,34 +220,37 @@ pub(crate) fn reversal(status: ReversalStatus) -> v1::ReversalResult {
 }
 
 #[tonic::async_trait]
-impl score::ScoreService for Handlers {
-    async fn score(&self, request: Request<v1::ScoreRequest>) -> Result<Response<v1::ScoreResponse>, Status> {
+impl slate::SlateService for Handlers {
+    async fn get_scores(
+        &self,
+        request: Request<v1::GetScoresRequest>,
+    ) -> Result<Response<v1::GetScoresResponse>, Status> {
         self.note(&request, |seen| {
             seen.scores += 1;
             seen.last_score = request.get_ref().clone();
         });
-        self.admit(&request, request.get_ref()).await?;
+        self.admit(&request, request.get_ref().slate.as_ref().unwrap()).await?;
         let next = self.state.lock().unwrap().scores.pop_front();
-        next.unwrap_or_else(|| Ok(v1::ScoreResponse::default())).map(Response::new)
+        next.unwrap_or_else(|| Ok(v1::GetScoresResponse::default())).map(Response::new)
     }
 
-    async fn claim(&self, request: Request<v1::ClaimRequest>) -> Result<Response<v1::ClaimResponse>, Status> {
-        self.note(&request, |seen| seen.claims.push(request.get_ref().clone()));
-        self.admit(&request, &v1::ScoreRequest::default()).await?;
-        let next = self.state.lock().unwrap().claims.pop_front();
-        let results = next.unwrap_or_else(|| Ok(vec![v1::ClaimResult::default(); request.get_ref().quotes.len()]))?;
-        Ok(Response::new(v1::ClaimResponse { results }))
+    async fn finish_slate(
+        &self,
+        request: Request<v1::FinishSlateRequest>,
+    ) -> Result<Response<v1::FinishSlateResponse>, Status> {
+        self.note(&request, |seen| seen.finishes.push(request.get_ref().clone()));
+        self.admit(&request, request.get_ref().slate.as_ref().unwrap()).await?;
+        let next = self.state.lock().unwrap().finishes.pop_front();
+        let empty = v1::FinishSlateResponse { slate: Some(v1::BuildSlateResponse::default()) };
+        next.unwrap_or(Ok(empty)).map(Response::new)
     }
-}
 
-#[tonic::async_trait]
-impl slate::SlateService for Handlers {
     async fn build_slate(
         &self,
         request: Request<v1::BuildSlateRequest>,
     ) -> Result<Response<v1::BuildSlateResponse>, Status> {
         self.note(&request, |seen| seen.slates.push(request.get_ref().clone()));
-        self.admit(&request, &request.get_ref().clone().into_score_request()).await?;
+        self.admit(&request, request.get_ref()).await?;
         let next = self.state.lock().unwrap().slates.pop_front();
         next.unwrap_or_else(|| Ok(v1::BuildSlateResponse::default())).map(Response::new)
     }

@@ -2,13 +2,20 @@
 
 use std::time::Duration;
 
-use andante_api::v1::{BuildSlateResponse, SlateTrack};
-use andante_client::{HoldOut, RankRequest, RankedTrack};
+use andante_api::v1::{BuildSlateResponse, OutcomeResult, OutcomeStatus, Placement, SlateTrack};
+use andante_client::{HoldOut, RankRequest, RankedTrack, event};
 use andante_virtual_time::wait_a_moment;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::{AMPLE, client, offers::candidates, scripted::Scripted};
+use crate::{
+    AMPLE, client,
+    scripted::{Scripted, result},
+};
+
+pub(crate) fn candidates() -> RankRequest {
+    RankRequest::new("anna", "radio", "SE", [("a", 1.0), ("b", 0.9), ("c", 0.8), ("d", 0.7)])
+}
 
 pub(crate) fn ids(tracks: &[RankedTrack]) -> Vec<&str> {
     tracks.iter().map(|track| track.track_id.as_str()).collect()
@@ -18,6 +25,35 @@ pub(crate) fn ids(tracks: &[RankedTrack]) -> Vec<&str> {
 fn built(candidates: &[u32]) -> BuildSlateResponse {
     let tracks = candidates.iter().map(|&candidate| SlateTrack { candidate, ..Default::default() }).collect();
     BuildSlateResponse { tracks, ..Default::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ranker_gets_a_slate_and_reports_its_play() {
+    let node = Scripted::start().await;
+    let client = client(&[&node]);
+    let mut reply = built(&[0, 3]);
+    reply.tracks[1].placement = Some(Placement { token: vec![9], ..Default::default() });
+    node.slate(Ok(reply));
+    let slate = client.build_slate(&RankRequest { arm: 7, ..candidates() }, 2, &HoldOut::default()).await;
+    assert_eq!(ids(&slate.tracks), ["a", "d"]);
+    let sent = node.seen(|seen| seen.slates[0].clone());
+    assert_eq!((sent.slate_length, sent.arm, sent.candidates.len(), sent.hold_out_share), (2, 7, 0, 0.0));
+    assert_eq!((sent.track_ids.concat(), sent.relevances), ("abcd".into(), vec![1.0, 0.9, 0.8, 0.7]));
+
+    node.report(Ok(vec![OutcomeResult { billed_micros: 20_000, ..result(OutcomeStatus::Billed) }]));
+    let token = &slate.tracks[1].placement.as_ref().unwrap().token;
+    let reported = client.report(vec![event::played(token, Duration::from_secs(187))]).await.unwrap();
+    assert_eq!((reported[0].status, reported[0].billed_micros), (OutcomeStatus::Billed, 20_000));
+    assert!(node.seen(|seen| seen.reports[0][0].last && seen.reports[0][0].token == [9]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_call_is_made_without_candidates() {
+    let node = Scripted::start().await;
+    let request = RankRequest { candidates: Vec::new(), ..candidates() };
+    let slate = client(&[&node]).build_slate(&request, 2, &HoldOut::default()).await;
+    assert!(slate.tracks.is_empty() && slate.error.is_none());
+    assert!(node.seen(|seen| seen.slates.is_empty()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -66,7 +66,7 @@ pub(crate) struct Batcher {
     pub(crate) has_matched: bool,
     /// The reports and the reversals so far.
     reports: u64,
-    /// Why the first file was rejected.
+    /// Why the first file was rejected that is not merely damaged.
     first_bad_file: Option<String>,
     /// Where and why the first row was rejected.
     first_bad_row: Option<String>,
@@ -147,8 +147,17 @@ impl Batcher {
     }
 
     pub(crate) fn reject_file(&mut self, event: &'static str, why: String) {
+        self.first_bad_file.get_or_insert_with(|| format!("{}: {why}", self.batch.file));
+        self.add_bad_file(event, why);
+    }
+
+    /// Rejects a file that is cut off or damaged. That says nothing about the mapping.
+    pub(crate) fn reject_damaged_file(&mut self, why: String) {
+        self.add_bad_file("bad_file", why);
+    }
+
+    fn add_bad_file(&mut self, event: &'static str, why: String) {
         let message = format!("{}: {why}", self.batch.file);
-        self.first_bad_file.get_or_insert_with(|| message.clone());
         self.monitor.tell(event, true, message);
         self.batch.counts.bad_files += 1;
         self.batch.rejects.push(Reject::of_bad_file(why));

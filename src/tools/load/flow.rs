@@ -53,13 +53,10 @@ impl Flow {
         if self == Self::Slate {
             return client.request_slate(request).await;
         }
-        let order = slate_first(request);
-        let own = with_own_slate(request, &order);
-        let relevances = relevances(&own);
-        let asked = GetScoresRequest { slate: Some(own), explain: false };
+        let asked = GetScoresRequest { slate: Some(own_slate_request(request)), explain: false };
         let scores = client.get_scores(&asked).await?;
-        let proposal = proposal(&relevances, request.slate_length, &scores);
-        let finish = FinishSlateRequest { slate: asked.slate, proposal, seed: scores.seed };
+        let finish = finish_request(asked.slate.unwrap_or_default(), &scores);
+        let order = slate_first(request);
         let mut reply = client.finish_slate(&finish).await?.slate.unwrap_or_default();
         for track in reply.tracks.iter_mut().chain(&mut reply.displaced) {
             // A position that the request does not have stays wrong, so that the checks find it.
@@ -83,11 +80,12 @@ fn slate_first(request: &BuildSlateRequest) -> Vec<u32> {
     own.iter().copied().chain(further).collect()
 }
 
-/// The request with its candidates in this order, so that the first ones are the own slate.
-fn with_own_slate(request: &BuildSlateRequest, order: &[u32]) -> BuildSlateRequest {
+/// The request of a ranker whose own slate has the most relevant candidates.
+pub fn own_slate_request(request: &BuildSlateRequest) -> BuildSlateRequest {
     fn reordered<T: Clone>(list: &[T], order: &[u32]) -> Vec<T> {
         order.iter().filter_map(|position| list.get(*position as usize)).cloned().collect()
     }
+    let order = &slate_first(request);
     BuildSlateRequest {
         candidates: reordered(&request.candidates, order),
         track_ids: reordered(&request.track_ids, order),
@@ -95,6 +93,12 @@ fn with_own_slate(request: &BuildSlateRequest, order: &[u32]) -> BuildSlateReque
         own_slate: true,
         ..request.clone()
     }
+}
+
+/// The request of a ranker that sorts the candidates of `own` by boosted relevance.
+pub fn finish_request(own: BuildSlateRequest, scores: &GetScoresResponse) -> FinishSlateRequest {
+    let proposal = proposal(&relevances(&own), own.slate_length, scores);
+    FinishSlateRequest { slate: Some(own), proposal, seed: scores.seed }
 }
 
 /// The best candidates by relevance × (1 + score), together with the protected tracks of the own slate.
@@ -118,7 +122,7 @@ mod tests {
             let candidates = [("a", 0.5), ("b", 0.8), ("c", 2.0)].map(|(id, relevance)| (id.to_owned(), relevance));
             let request = BuildSlateRequest { slate_length: 1, ..lists.request(candidates.clone().into_iter()) };
             let expected = lists.request([2, 0, 1].into_iter().map(|position| candidates[position].clone()));
-            let own = with_own_slate(&request, &slate_first(&request));
+            let own = own_slate_request(&request);
             assert_eq!(own, BuildSlateRequest { slate_length: 1, own_slate: true, ..expected });
         }
     }

@@ -32,7 +32,7 @@ use tokio::{
     time::Instant,
 };
 
-pub use flow::{Flow, Lists};
+pub use flow::{Flow, Lists, finish_request, own_slate_request};
 pub use slates::{Slates, latency_histogram};
 pub use tokio_util::sync::CancellationToken;
 

@@ -48,11 +48,11 @@ const RARE_SETTINGS: (&str, &[&str]) = (
     ],
 );
 
-/// The options of any command that are for special cases, or for an older way to do a job.
-const RARE_OPTIONS: [&str; 5] = ["token", "timeout", "request-id", "slate-size", "measures-lift"];
+/// The options of any command that are for special cases.
+const RARE_OPTIONS: [&str; 3] = ["token", "timeout", "request-id"];
 /// Commands, each with further options that are rare in it.
 const RARE_BY_COMMAND: [(&str, &[&str]); 2] = [
-    ("score", &["dry-run", "arm", "cutoff"]),
+    ("score", &["arm"]),
     (
         "simulate",
         &[

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use andante_api::v1::{CampaignSpec, PromotionHistory, ScoreRequest};
+use andante_api::v1::{BuildSlateRequest, CampaignSpec, PromotionHistory};
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::bench::Mix;
 use tokio::runtime::Runtime;
@@ -27,8 +27,8 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>
         capped.specs(end_ms).into_iter().map(|spec| CampaignSpec { frequency_cap: Some(FREQUENCY_CAP), ..spec });
     let free = recommended().specs(end_ms).into_iter().map(|spec| CampaignSpec { frequency_cap: Some(0), ..spec });
     let all = runtime.block_on(Scored::with_specs(&cluster, specs.chain(free).collect()))?;
-    let node = Scored { builds_slates: true, channels: connect(&cluster.addresses()[server..])?, ..all };
-    let measure = |requests: &Arc<[ScoreRequest]>| {
+    let node = Scored { channels: connect(&cluster.addresses()[server..])?, ..all };
+    let measure = |requests: &Arc<[BuildSlateRequest]>| {
         let figure =
             runtime.block_on(node.measure(requests, args.clients, Duration::from_secs(args.seconds.into())))?;
         runtime.block_on(node.check(requests)).map(|()| figure)
@@ -49,13 +49,13 @@ pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>
     Ok(rows)
 }
 
-fn with_histories(mix: &Mix) -> Arc<[ScoreRequest]> {
+fn with_histories(mix: &Mix) -> Arc<[BuildSlateRequest]> {
     let names: Vec<String> = mix.specs(0).into_iter().map(|spec| spec.name).collect();
     let time_ms = SystemClock::default().now_ms() - HOUR_MS;
-    let with_history = |(number, request): (usize, &ScoreRequest)| {
+    let with_history = |(number, request): (usize, &BuildSlateRequest)| {
         let campaigns = (0..HISTORY_ENTRIES).map(|at| names[(number + 7 * at) % names.len()].clone()).collect();
         let history = PromotionHistory { campaigns, times_ms: vec![time_ms; HISTORY_ENTRIES], keeps_measured: true };
-        ScoreRequest { history: Some(history), ..request.clone() }
+        BuildSlateRequest { history: Some(history), ..request.clone() }
     };
     requests(mix).iter().enumerate().map(with_history).collect()
 }

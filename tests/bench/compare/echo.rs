@@ -4,8 +4,8 @@
 use std::{net::SocketAddr, path::Path, process::Command, time::Duration};
 
 use andante_api::v1::{
-    BuildSlateRequest, BuildSlateResponse, ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse,
-    score_service_server::{ScoreService, ScoreServiceServer},
+    BuildSlateRequest, BuildSlateResponse, FinishSlateRequest, FinishSlateResponse, GetScoresRequest,
+    GetScoresResponse,
     slate_service_server::{SlateService, SlateServiceServer},
 };
 use prost::Message as _;
@@ -17,17 +17,15 @@ use super::{
     cluster::until,
     figures::Row,
     process::Process,
-    scores::{AWAKE_AFTER, Scored, build_slate, flows, recommended, start_cluster},
+    scores::{AWAKE_AFTER, FLOWS, Scored, recommended, requests, slate, start_cluster},
 };
 
 /// A server that sends the same replies to everybody.
 #[derive(Clone, prost::Message)]
 struct Echo {
     #[prost(message, required, tag = "1")]
-    scored: ScoreResponse,
+    scores: GetScoresResponse,
     #[prost(message, required, tag = "2")]
-    claimed: ClaimResponse,
-    #[prost(message, required, tag = "3")]
     built: BuildSlateResponse,
 }
 
@@ -36,47 +34,44 @@ impl SlateService for Echo {
     async fn build_slate(&self, _: Request<BuildSlateRequest>) -> Result<Response<BuildSlateResponse>, Status> {
         Ok(Response::new(self.built.clone()))
     }
-}
 
-#[async_trait::async_trait]
-impl ScoreService for Echo {
-    async fn score(&self, _: Request<ScoreRequest>) -> Result<Response<ScoreResponse>, Status> {
-        Ok(Response::new(self.scored.clone()))
+    async fn get_scores(&self, _: Request<GetScoresRequest>) -> Result<Response<GetScoresResponse>, Status> {
+        Ok(Response::new(self.scores.clone()))
     }
 
-    async fn claim(&self, _: Request<ClaimRequest>) -> Result<Response<ClaimResponse>, Status> {
-        Ok(Response::new(self.claimed.clone()))
+    async fn finish_slate(&self, _: Request<FinishSlateRequest>) -> Result<Response<FinishSlateResponse>, Status> {
+        Ok(Response::new(FinishSlateResponse { slate: Some(self.built.clone()) }))
     }
 }
 
 /// Serves the replies in a file until the process is killed.
 pub(crate) async fn serve(replies: &Path, addr: SocketAddr) -> anyhow::Result<()> {
     let echo = Echo::decode(&*std::fs::read(replies)?)?;
-    let slates = SlateServiceServer::new(echo.clone());
-    Ok(Server::builder().add_service(slates).add_service(ScoreServiceServer::new(echo)).serve(addr).await?)
+    Ok(Server::builder().add_service(SlateServiceServer::new(echo)).serve(addr).await?)
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
     let cluster = start_cluster(1);
     let mut node = runtime.block_on(Scored::with_campaigns(&cluster))?;
     let mut rows = Vec::new();
-    for (place, (flow, builds_slates, requests)) in flows().into_iter().enumerate() {
-        node.builds_slates = builds_slates;
+    let requests = requests(&recommended());
+    for (place, (name, flow)) in FLOWS.into_iter().enumerate() {
+        node.flow = flow;
         let length = Duration::from_secs(args.seconds.into());
         // The first requests only tell the node that there is traffic.
         runtime.block_on(node.measure(&requests, args.clients, AWAKE_AFTER))?;
-        let (scored, claimed) = runtime.block_on(node.replies(&requests[0]))?;
-        let built = runtime.block_on(build_slate(node.channels[0].clone(), recommended().request(0)))?;
+        let scores = runtime.block_on(node.scores(&requests[0]))?;
+        let built = runtime.block_on(slate(flow, node.channels[0].clone(), requests[0].clone()))?;
         let file = cluster.dir().join(format!("replies-{place}"));
-        std::fs::write(&file, Echo { scored, claimed, built }.encode_to_vec())?;
+        std::fs::write(&file, Echo { scores, built }.encode_to_vec())?;
         let addr = SocketAddr::from(([127, 0, 2, 1 + place as u8], 7400));
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("--reply").arg(&file).args(["--addr", &addr.to_string()]);
         let process = Process::start(&mut command)?;
         until("the server to listen", || std::net::TcpStream::connect(addr).ok());
-        let echo = Scored { builds_slates, ..Scored::new(&[addr.to_string()], vec![process.id()])? };
+        let echo = Scored { flow, ..Scored::new(&[addr.to_string()], vec![process.id()])? };
         runtime.block_on(echo.check(&requests))?;
-        let mut row = Row::new(format!("one node beside a bare gRPC server, {flow}"));
+        let mut row = Row::new(format!("one node beside a bare gRPC server, {name}"));
         for _ in 0..args.rounds {
             let ours = runtime.block_on(node.measure(&requests, args.clients, length))?;
             runtime.block_on(node.check(&requests))?;

@@ -1,4 +1,4 @@
-//! What the whole flow costs at a steady rate: a finished slate or offers with their claim, and the last report of each
+//! What the whole flow costs at a steady rate: the finished slate of a new listener, and the last report of each
 //! placement. Two programs take turns, so that neither makes the machine busy for the other.
 //!
 //! At the highest rate, batches form by themselves. Clusters run far below it, where each log entry and each sync counts.
@@ -13,10 +13,10 @@ use std::{
 };
 
 use andante_api::v1::{
-    BuildSlateRequest, CampaignSpec, OptInTrack, OutcomeEvent, OutcomeStatus, Placement, ScoreRequest, SelectionAction,
+    BuildSlateRequest, CampaignSpec, OptInTrack, OutcomeEvent, OutcomeStatus, Placement, SelectionAction,
     SelectionChange,
 };
-use andante_client::{BatcherConfig, Client, ClientConfig, Deadlines, HoldOut, OutcomeBatcher, event};
+use andante_client::{BatcherConfig, Client, ClientConfig, Deadlines, OutcomeBatcher, event};
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
     bench::Mix,
@@ -65,7 +65,7 @@ struct Flow {
     is_dense: bool,
     /// Whether a batcher reports the outcomes. Otherwise each slate has a call of its own, which is not patient.
     is_batched: bool,
-    /// Whether the cluster has the recommended settings, and each request is for the finished slate of a new listener.
+    /// Whether the cluster has the recommended settings.
     is_recommended: bool,
 }
 
@@ -215,7 +215,7 @@ impl Side {
         let Scored { pids, .. } = Scored::with_specs(&cluster, specs).await?;
         let connect = |_| {
             let client = Client::production(ClientConfig::new(cluster.addresses()))?;
-            let client = client.with_deadlines(Deadlines { score: DEADLINE, claim: DEADLINE, ..Deadlines::default() });
+            let client = client.with_deadlines(Deadlines { slate: DEADLINE, ..Deadlines::default() });
             anyhow::Ok((OutcomeBatcher::new(client.clone(), BatcherConfig::default()), client))
         };
         let clients: Vec<_> = (0..flow.clients).map(connect).collect::<anyhow::Result<_>>()?;
@@ -228,7 +228,6 @@ impl Side {
             flow,
             clients,
             requests: (0..REQUESTS).map(request).collect(),
-            hold_out: HoldOut::new(flow.hold_out_share, "")?,
             latency_micros: Mutex::new(latency_histogram()),
             sent: AtomicU64::new(0),
             placements: AtomicU64::new(0),
@@ -293,7 +292,7 @@ async fn opt_in(client: &Client) -> anyhow::Result<()> {
 }
 
 /// A request whose relevances fall with the square root of the rank.
-fn dense_request(number: u64) -> ScoreRequest {
+fn dense_request(number: u64) -> BuildSlateRequest {
     let (candidates, opted_in, paid) = DENSE;
     let mut request = Mix { candidates, promoted: paid, ..recommended() }.request(number);
     let mut rng = StdRng::seed_from_u64(number);
@@ -309,8 +308,7 @@ fn dense_request(number: u64) -> ScoreRequest {
 struct Rankers {
     flow: Flow,
     clients: Vec<(OutcomeBatcher, Client)>,
-    requests: Vec<ScoreRequest>,
-    hold_out: HoldOut,
+    requests: Vec<BuildSlateRequest>,
     latency_micros: Mutex<Histogram<u64>>,
     sent: AtomicU64,
     placements: AtomicU64,
@@ -322,20 +320,11 @@ impl Rankers {
         let number = self.sent.fetch_add(1, Ordering::Relaxed);
         let (batcher, client) = &self.clients[number as usize % self.clients.len()];
         let request = &self.requests[(number % REQUESTS) as usize];
-        let events: Vec<OutcomeEvent> = if self.flow.is_recommended {
-            let listener_id = format!("listener-{number}");
-            let reply = client
-                .request_slate(&BuildSlateRequest { listener_id, ..BuildSlateRequest::like(request.clone()) })
-                .await?;
-            *self.latency_micros.lock() += due.elapsed().as_micros() as u64;
-            reply.placements().map(|one| self.play(one)).collect()
-        } else {
-            let mut offers = client.score(request.clone()).await?.offers;
-            *self.latency_micros.lock() += due.elapsed().as_micros() as u64;
-            offers.retain(|offer| !offer.protects);
-            let results = client.claim_offers(&offers, self.hold_out.claim_options(&request.listener_id)).await?;
-            results.iter().flat_map(|result| &result.placement).map(|one| self.play(one)).collect()
-        };
+        let listener_id = format!("listener-{number}");
+        let hold_out_share = self.flow.hold_out_share;
+        let reply = client.request_slate(&BuildSlateRequest { listener_id, hold_out_share, ..request.clone() }).await?;
+        *self.latency_micros.lock() += due.elapsed().as_micros() as u64;
+        let events: Vec<OutcomeEvent> = reply.placements().chain(&reply.held_out).map(|one| self.play(one)).collect();
         let mut reported = Vec::new();
         if self.flow.is_batched {
             let receipts = events.into_iter().map(|event| batcher.send(event)).collect::<Result<Vec<_>, _>>()?;

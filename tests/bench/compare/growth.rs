@@ -4,7 +4,7 @@
 use std::{path::Path, time::Instant};
 
 use andante_api::v1::{
-    CampaignSpec, ImportCampaignsRequest, ScoreRequest, campaign_service_client::CampaignServiceClient,
+    BuildSlateRequest, CampaignSpec, ImportCampaignsRequest, campaign_service_client::CampaignServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{bench::Mix, load::Flow};
@@ -41,7 +41,7 @@ impl Node {
 }
 
 fn specs(campaigns: usize, name: &str) -> Vec<CampaignSpec> {
-    Mix { campaigns, name: name.into(), ..mix(Flow::Offers) }.specs(SystemClock::default().now_ms() + FLIGHT_MS)
+    Mix { campaigns, name: name.into(), ..mix(Flow::Scores) }.specs(SystemClock::default().now_ms() + FLIGHT_MS)
 }
 
 /// Sends one call after the other to each node in turn, after a round of warm-up. The small node is the baseline.
@@ -71,14 +71,14 @@ async fn compare(
     Ok(row)
 }
 
-/// A request for offers whose tracks have ten times as many campaigns.
+/// A request for scores whose tracks have ten times as many campaigns.
 pub(crate) async fn crowded(args: &Args) -> anyhow::Result<Vec<Row>> {
     let track_ids: Vec<String> = (0..CROWDED_TRACKS).map(|track| format!("hit-{track}")).collect();
-    let request = ScoreRequest {
+    let request = BuildSlateRequest {
         // The crowded tracks just miss the slate.
         track_ids: (0..SLATE_LENGTH).map(|rank| format!("organic-{rank}")).chain(track_ids.clone()).collect(),
         relevances: [vec![1.0; SLATE_LENGTH as usize], vec![0.99; CROWDED_TRACKS]].concat(),
-        ..mix(Flow::Offers).request(0)
+        ..mix(Flow::Scores).request(0)
     };
     let mut rows = Vec::new();
     for program in &args.programs {
@@ -89,9 +89,10 @@ pub(crate) async fn crowded(args: &Args) -> anyhow::Result<Vec<Row>> {
             nodes.push(Node::start(program, crowd.collect()).await?);
         }
         let what = format!("5,000 campaigns on its tracks, beside 500: {}", program.display());
-        rows.push(compare(args, what, &nodes, async |node| node.reply(&request).await.map(drop)).await?);
+        rows.push(compare(args, what, &nodes, async |node| node.scores(&request).await.map(drop)).await?);
         for node in &nodes {
-            ensure!(!node.scored.reply(&request).await?.offers.is_empty(), "no campaign made an offer");
+            let scores = node.scored.scores(&request).await?.scores;
+            ensure!(scores.iter().any(|score| *score > 0.0), "no track has a score");
         }
     }
     Ok(rows)

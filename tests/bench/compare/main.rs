@@ -57,8 +57,8 @@ enum With {
     Etcd,
     /// Finished slates on each of `--programs` with the same requests on the first.
     Slates,
-    /// Offers and claims on the second of `--programs` with those on the first.
-    Offers,
+    /// On the last of `--programs`, GetScores and FinishSlate together with one BuildSlate.
+    Scores,
     /// Settles on the second of `--programs` with settles on the first, in calls of 1 and of 100 outcomes.
     Settles,
     /// The same in batches, with 800 and with 2,400 wide campaigns in one shard. It runs only if it is named.
@@ -83,7 +83,7 @@ enum With {
 
 impl With {
     fn needs_programs(self) -> bool {
-        matches!(self, Self::Slates | Self::Offers | Self::Settles) || self.must_be_named()
+        matches!(self, Self::Slates | Self::Scores | Self::Settles) || self.must_be_named()
     }
 
     fn must_be_named(self) -> bool {
@@ -94,7 +94,7 @@ impl With {
 /// Compares Andante with others, side by side.
 #[derive(Debug, clap::Parser)]
 struct Args {
-    /// The comparisons to run. By default these are `slates`, `offers` and `settles` if `--programs` is given, and
+    /// The comparisons to run. By default these are `slates`, `scores` and `settles` if `--programs` is given, and
     /// otherwise all that do not need it.
     with: Vec<With>,
     /// Optimised programs to compare. The first one is the baseline. A relative path starts at the root of the
@@ -153,8 +153,7 @@ fn main() -> anyhow::Result<()> {
         has_programs || !chosen.iter().any(|with| with.needs_programs()),
         "this comparison needs --programs"
     );
-    let is_pair =
-        |with: &&With| matches!(with, With::Slates | With::Offers | With::Settles | With::Histories | With::Flows);
+    let is_pair = |with: &&With| matches!(with, With::Slates | With::Settles | With::Histories | With::Flows);
     anyhow::ensure!(args.programs.len() > 1 || !chosen.iter().any(is_pair), "this comparison needs two --programs");
     // On one thread the driver sends its requests in batches and leaves the other processors to the nodes.
     let one_thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -167,7 +166,7 @@ fn main() -> anyhow::Result<()> {
             With::Etcd => etcd::compare(&args, &runtime)?,
             With::Slates => one_thread.block_on(programs::slates(&args))?,
             With::Many => one_thread.block_on(programs::many(&args))?,
-            With::Offers => one_thread.block_on(programs::offers(&args))?,
+            With::Scores => one_thread.block_on(programs::scores(&args))?,
             With::Settles => runtime.block_on(settles::compare(&args))?,
             With::Histories => runtime.block_on(settles::histories(&args))?,
             With::Flows => {

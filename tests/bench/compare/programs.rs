@@ -5,11 +5,14 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use andante_api::v1::{
-    BuildSlateRequest, BuildSlateResponse, ClaimRequest, ClaimResponse, ScoreRequest, ScoreResponse,
+    BuildSlateRequest, BuildSlateResponse, FinishSlateResponse, GetScoresRequest, GetScoresResponse,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
-use andante_tools::{bench::Mix, load::Flow};
-use anyhow::ensure;
+use andante_tools::{
+    bench::Mix,
+    load::{Flow, finish_request, own_slate_request},
+};
+use anyhow::{Context as _, ensure};
 use futures::future::try_join_all;
 use prost::{Message as _, bytes::Bytes};
 use tonic::transport::Channel;
@@ -17,10 +20,10 @@ use tonic::transport::Channel;
 use super::{
     Args,
     cluster::Cluster,
-    encoded::{BUILD_SLATE, CLAIM, SCORE, call, quotes},
+    encoded::{BUILD_SLATE, call},
     feed::Reader,
     figures::{Figure, Row},
-    scores::{HOUR_MS, Scored, mix},
+    scores::{HOUR_MS, PLACEMENTS, Scored, mix},
     turns,
 };
 
@@ -31,21 +34,26 @@ const WARM_UP: Duration = Duration::from_secs(5);
 const WARM_UPS_MAX: usize = 12;
 /// The requests whose replies are checked after each round.
 const SAMPLE: u64 = 32;
-/// A node must give this share of the offers and placements that the requests could get. A node that gives fewer would
+/// A node must give this share of the placements that the requests could get. A node that gives fewer would
 /// look fast.
 const SERVED_SHARE_MIN: f64 = 0.95;
 
-/// All programs answer the same requests for offers.
-pub(crate) async fn offers(args: &Args) -> anyhow::Result<Vec<Row>> {
-    let large = Mix { candidates: 500, placements: 0, ..mix(Flow::Offers) };
+/// The candidates of the usual request, and of the largest one.
+const CANDIDATES: [usize; 2] = [50, 500];
+const GET_SCORES: &str = "/andante.v1.SlateService/GetScores";
+const FINISH_SLATE: &str = "/andante.v1.SlateService/FinishSlate";
+
+/// On the last program, GetScores and FinishSlate together beside one BuildSlate.
+pub(crate) async fn scores(args: &Args) -> anyhow::Result<Vec<Row>> {
+    let program = args.programs.last().context("this comparison needs --programs")?;
     let mut rows = Vec::new();
-    for (what, mix) in [("500 candidates, offers", large), ("50 candidates, offers and five claims", mix(Flow::Offers))]
-    {
+    for candidates in CANDIDATES {
         let mut sides = Vec::new();
-        for program in &args.programs {
-            sides.push(Side::start(program, mix.clone()).await?);
+        for flow in [Flow::Slate, Flow::Scores] {
+            sides.push(Side::start(program, Mix { candidates, ..mix(flow) }).await?);
         }
-        rows.extend(measure(args, &sides, |side| format!("{what}: {}", args.programs[side].display())).await?);
+        let name = |_| format!("{candidates} candidates, scores and a proposal beside one call: {}", program.display());
+        rows.extend(measure(args, &sides, name).await?);
     }
     Ok(rows)
 }
@@ -64,18 +72,24 @@ pub(crate) async fn many(args: &Args) -> anyhow::Result<Vec<Row>> {
 
 /// All programs answer the same requests for finished slates.
 pub(crate) async fn slates(args: &Args) -> anyhow::Result<Vec<Row>> {
-    let mut sides = Vec::new();
-    for program in &args.programs {
-        sides.push(Side::start(program, mix(Flow::Slate)).await?);
+    let mut rows = Vec::new();
+    for candidates in CANDIDATES {
+        let mut sides = Vec::new();
+        for program in &args.programs {
+            sides.push(Side::start(program, Mix { candidates, ..mix(Flow::Slate) }).await?);
+        }
+        let name =
+            |side: usize| format!("{candidates} candidates, a finished slate: {}", args.programs[side].display());
+        rows.extend(measure(args, &sides, name).await?);
     }
-    measure(args, &sides, |side| format!("50 candidates, a finished slate: {}", args.programs[side].display())).await
+    Ok(rows)
 }
 
 /// A node that records 1 % of its decisions beside one that does not.
 pub(crate) async fn logged(args: &Args, program: &Path) -> anyhow::Result<Vec<Row>> {
-    let sides = [Side::start(program, mix(Flow::Offers)).await?, Side::start(program, mix(Flow::Offers)).await?];
+    let sides = [Side::start(program, mix(Flow::Slate)).await?, Side::start(program, mix(Flow::Slate)).await?];
     let reader = Reader::start(&sides[1].node).await?;
-    let rows = measure(args, &sides, |_| "50 candidates, offers and five claims".into()).await?;
+    let rows = measure(args, &sides, |_| "50 candidates, a finished slate".into()).await?;
     ensure!(reader.stop().await?.decisions > 0, "no decision was logged");
     Ok(rows)
 }
@@ -112,16 +126,8 @@ async fn round(sides: &[Side], clients: usize, length: Duration) -> anyhow::Resu
 /// One node with its campaigns, and the requests that it gets.
 struct Side {
     caller: Arc<Caller>,
-    mix: Mix,
     pids: Vec<u32>,
     node: Cluster,
-}
-
-/// The averages of some replies.
-#[derive(Default)]
-struct Sample {
-    offers: f64,
-    placements: f64,
 }
 
 impl Side {
@@ -129,71 +135,66 @@ impl Side {
         let node = turns::node(program);
         let end_ms = SystemClock::default().now_ms() + HOUR_MS;
         let Scored { mut channels, pids, .. } = Scored::with_specs(&node, mix.specs(end_ms)).await?;
-        let method = if mix.flow == Flow::Slate { BUILD_SLATE } else { SCORE };
-        let encode = |request: ScoreRequest| match method {
-            BUILD_SLATE => BuildSlateRequest::like(request).encode_to_vec(),
-            _ => request.encode_to_vec(),
-        };
         // The requests repeat. Each campaign is a candidate in about twenty of them.
-        let requests = (0..mix.campaigns as u64).map(|number| encode(mix.request(number)).into()).collect();
-        let claims = if mix.flow == Flow::Offers { mix.placements as usize } else { 0 };
-        let caller = Arc::new(Caller { channel: channels.swap_remove(0), method, requests, claims });
-        Ok(Self { caller, mix, pids, node })
-    }
-
-    async fn sample(&self) -> anyhow::Result<Sample> {
-        let mut sample = Sample::default();
-        let share = |count: usize| count as f64 / SAMPLE as f64;
-        for number in 0..SAMPLE {
-            let [scored, claimed] = self.caller.request(number).await?;
-            if self.mix.flow == Flow::Slate {
-                sample.placements += share(BuildSlateResponse::decode(scored)?.placements().count());
-                continue;
-            }
-            let scored = ScoreResponse::decode(scored)?;
-            let claimed = ClaimResponse::decode(claimed)?;
-            let claimed = claimed.results.iter().filter(|result| result.placement.is_some());
-            sample.offers += share(scored.offers.len());
-            sample.placements += share(claimed.count());
-        }
-        Ok(sample)
+        let requests = (0..mix.campaigns as u64).map(|number| Prepared::new(mix.flow, &mix.request(number))).collect();
+        let caller = Arc::new(Caller { channel: channels.swap_remove(0), flow: mix.flow, requests });
+        Ok(Self { caller, pids, node })
     }
 
     /// Checks that the node does the work that is measured.
     async fn check(&self) -> anyhow::Result<()> {
-        let Sample { offers, placements } = self.sample().await?;
-        let Mix { flow, slate_length, .. } = self.mix;
-        // At least half of a slate's tracks must get an offer.
-        let offers_due = f64::from(slate_length) / 2.0;
-        let all_offers = if flow == Flow::Offers { offers_due } else { 0.0 };
-        let all_placements = f64::from(self.mix.placements);
+        let mut placements = 0;
+        for number in 0..SAMPLE {
+            let reply = self.caller.request(number).await?;
+            let slate = match self.caller.flow {
+                Flow::Slate => BuildSlateResponse::decode(reply)?,
+                Flow::Scores => FinishSlateResponse::decode(reply)?.slate.unwrap_or_default(),
+            };
+            placements += slate.placements().count();
+        }
+        let mean = placements as f64 / SAMPLE as f64;
         ensure!(
-            offers >= SERVED_SHARE_MIN * all_offers && placements >= SERVED_SHARE_MIN * all_placements,
-            "{} gave only {offers:.1} of {all_offers} offers and {placements:.1} of {all_placements} placements",
+            mean >= SERVED_SHARE_MIN * PLACEMENTS as f64,
+            "{} gave only {mean:.1} of {PLACEMENTS} placements",
             self.node.members[0].binary.display()
         );
         Ok(())
     }
 }
 
+/// A request whose first message is encoded.
+enum Prepared {
+    Slate(Bytes),
+    Scores { asked: Bytes, own: Box<BuildSlateRequest> },
+}
+
+impl Prepared {
+    fn new(flow: Flow, request: &BuildSlateRequest) -> Self {
+        if flow == Flow::Slate {
+            return Self::Slate(request.encode_to_vec().into());
+        }
+        let own = own_slate_request(request);
+        let asked = GetScoresRequest { slate: Some(own.clone()), explain: false };
+        Self::Scores { asked: asked.encode_to_vec().into(), own: Box::new(own) }
+    }
+}
+
 struct Caller {
     channel: Channel,
-    method: &'static str,
-    requests: Vec<Bytes>,
-    /// The number of offers that each request claims.
-    claims: usize,
+    flow: Flow,
+    requests: Vec<Prepared>,
 }
 
 impl Caller {
-    /// Sends one request and claims its first offers. Returns both replies. The second one is empty without a claim.
-    async fn request(&self, number: u64) -> anyhow::Result<[Bytes; 2]> {
-        let scored =
-            call(&self.channel, self.method, self.requests[number as usize % self.requests.len()].clone()).await?;
-        let quotes = if self.claims > 0 { quotes(scored.clone(), self.claims)? } else { Vec::new() };
-        if quotes.is_empty() {
-            return Ok([scored, Bytes::new()]);
+    /// Gets one slate, and returns the encoded reply of its last call.
+    async fn request(&self, number: u64) -> anyhow::Result<Bytes> {
+        match &self.requests[number as usize % self.requests.len()] {
+            Prepared::Slate(request) => call(&self.channel, BUILD_SLATE, request.clone()).await,
+            Prepared::Scores { asked, own } => {
+                let scores = GetScoresResponse::decode(call(&self.channel, GET_SCORES, asked.clone()).await?)?;
+                let finish = finish_request((**own).clone(), &scores);
+                call(&self.channel, FINISH_SLATE, finish.encode_to_vec().into()).await
+            }
         }
-        let claim = ClaimRequest { quotes, ..ClaimRequest::default() };
-        Ok([scored, call(&self.channel, CLAIM, claim.encode_to_vec().into()).await?])
     }
 }

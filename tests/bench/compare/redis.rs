@@ -1,6 +1,6 @@
 //! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them,
 //! and takes a token from each winner. Redis is one process and writes nothing to its disk. The script needs one call,
-//! as a finished slate does, while offers need a second call for their claim.
+//! as a finished slate does, while scores need a second call for the proposal.
 
 use std::{
     net::Ipv4Addr,
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use andante_api::v1::ScoreRequest;
+use andante_api::v1::BuildSlateRequest;
 use andante_tools::load::Flow;
 use anyhow::ensure;
 use redis::{Client, Script, Value, aio::MultiplexedConnection};
@@ -20,7 +20,7 @@ use super::{
     cluster::until,
     figures::{Figure, Row},
     process::Process,
-    scores::{AWAKE_AFTER, CLAIMS, Scored, flows, load, mix, recommended, requests, start_cluster},
+    scores::{AWAKE_AFTER, FLOWS, PLACEMENTS, Scored, load, mix, recommended, requests, start_cluster},
 };
 
 const CONNECTIONS: usize = 4;
@@ -63,13 +63,13 @@ impl Redis {
         pipe.query_async::<()>(&mut self.connections[0]).await?;
         let reply = score(&self.script, self.connections[0].clone(), &recommended().request(0)).await?;
         let Value::Array(parts) = &reply else { anyhow::bail!("{reply:?}") };
-        ensure!(matches!(&parts[1], Value::Array(placed) if placed.len() == CLAIMS), "{reply:?}");
+        ensure!(matches!(&parts[1], Value::Array(placed) if placed.len() == PLACEMENTS), "{reply:?}");
         Ok(())
     }
 
     async fn measure(
         &self,
-        requests: &Arc<[ScoreRequest]>,
+        requests: &Arc<[BuildSlateRequest]>,
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
@@ -89,10 +89,10 @@ impl Redis {
 async fn score(
     script: &Script,
     mut connection: MultiplexedConnection,
-    request: &ScoreRequest,
+    request: &BuildSlateRequest,
 ) -> anyhow::Result<Value> {
     let mut call = script.prepare_invoke();
-    call.arg(CLAIMS);
+    call.arg(PLACEMENTS);
     for (track_id, relevance) in request.track_ids.iter().zip(&request.relevances) {
         call.arg(track_id).arg(relevance);
     }
@@ -100,23 +100,21 @@ async fn score(
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let scripted = requests(&recommended());
+    let requests = requests(&recommended());
     let length = Duration::from_secs(args.seconds.into());
-    let flows = flows();
     let mut rows = Vec::new();
     for nodes in [1, 3] {
         let cluster = start_cluster(nodes);
         let mut scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
         let redis = Redis::start(runtime)?;
-        runtime.block_on(scored.measure(&flows[0].2, args.clients, AWAKE_AFTER))?;
-        let mut of_flows =
-            flows.each_ref().map(|(flow, ..)| Row::new(format!("{nodes} of ours beside one Redis, {flow}")));
+        runtime.block_on(scored.measure(&requests, args.clients, AWAKE_AFTER))?;
+        let mut of_flows = FLOWS.map(|(name, _)| Row::new(format!("{nodes} of ours beside one Redis, {name}")));
         for _ in 0..args.rounds {
-            let theirs = runtime.block_on(redis.measure(&scripted, args.clients, length))?;
-            for (row, (_, builds_slates, requests)) in of_flows.iter_mut().zip(&flows) {
-                scored.builds_slates = *builds_slates;
-                row.add(runtime.block_on(scored.measure(requests, args.clients, length))?, theirs);
-                runtime.block_on(scored.check(requests))?;
+            let theirs = runtime.block_on(redis.measure(&requests, args.clients, length))?;
+            for (row, (_, flow)) in of_flows.iter_mut().zip(FLOWS) {
+                scored.flow = flow;
+                row.add(runtime.block_on(scored.measure(&requests, args.clients, length))?, theirs);
+                runtime.block_on(scored.check(&requests))?;
             }
         }
         rows.extend(of_flows);

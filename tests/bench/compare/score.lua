@@ -1,5 +1,5 @@
 -- Scores candidates and takes a token from each winner. ARGV: placements wanted, then each track and its relevance.
-local tracks, scores, offers, placements = {}, {}, {}, {}
+local tracks, scores, bids, placements = {}, {}, {}, {}
 for i = 1, (#ARGV - 1) / 2 do
     tracks[i] = ARGV[2 * i]
 end
@@ -10,13 +10,13 @@ for i, name in ipairs(redis.call('HMGET', 'tracks', unpack(tracks))) do
         local score = ARGV[2 * i + 1] * campaign[2] - campaign[1] * campaign[3]
         if score > 0 and tonumber(campaign[4]) > 0 then
             scores[i] = tostring(score)
-            offers[#offers + 1] = { score, i, name }
+            bids[#bids + 1] = { score, i, name }
         end
     end
 end
-table.sort(offers, function(one, other) return one[1] > other[1] end)
-for i = 1, math.min(ARGV[1], #offers) do
-    local _, candidate, name = unpack(offers[i])
+table.sort(bids, function(one, other) return one[1] > other[1] end)
+for i = 1, math.min(ARGV[1], #bids) do
+    local _, candidate, name = unpack(bids[i])
     placements[i] = { candidate, name, redis.call('HINCRBY', name, 'tokens', -1) }
 end
 return { scores, placements }

@@ -9,17 +9,16 @@ use std::{
 };
 
 use andante_api::v1::{
-    BuildSlateRequest, BuildSlateResponse, CampaignSpec, ClaimRequest, ClaimResponse, ImportCampaignsRequest,
-    ScoreRequest, ScoreResponse, campaign_service_client::CampaignServiceClient,
-    score_service_client::ScoreServiceClient, slate_service_client::SlateServiceClient,
+    BuildSlateRequest, BuildSlateResponse, CampaignSpec, GetScoresRequest, GetScoresResponse, ImportCampaignsRequest,
+    campaign_service_client::CampaignServiceClient, slate_service_client::SlateServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
     bench::Mix,
-    load::{CancellationToken, Flow, closed_loop},
+    load::{CancellationToken, Flow, closed_loop, finish_request, own_slate_request},
 };
 use anyhow::ensure;
-use futures::{TryFutureExt as _, future::Either};
+use futures::TryFutureExt as _;
 use tokio::time::sleep;
 use tonic::{
     Request,
@@ -46,37 +45,33 @@ pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const SLATE_LENGTH: u32 = 10;
 /// The highest daily frequency cap that the recommended terms allow.
 pub(crate) const FREQUENCY_CAP: u32 = 3;
-/// The number of offers that a request claims, if it gets as many.
-pub(crate) const CLAIMS: usize = 5;
+/// The number of placements that a slate has room for.
+pub(crate) const PLACEMENTS: usize = 5;
 
 /// The campaigns and requests of all comparisons: 50 candidates, of which 20 have a campaign.
 pub(crate) fn mix(flow: Flow) -> Mix {
     Mix::standard("compare", flow)
 }
 
-/// The flows that are compared with other servers, each with whether it builds slates.
-pub(crate) fn flows() -> [(&'static str, bool, Arc<[ScoreRequest]>); 2] {
-    [
-        ("a finished slate", true, requests(&recommended())),
-        ("offers and a claim of five", false, requests(&recommended())),
-    ]
-}
+/// The flows that are compared with other servers, with their names.
+pub(crate) const FLOWS: [(&str, Flow); 2] =
+    [("a finished slate", Flow::Slate), ("scores and a proposal", Flow::Scores)];
 
-/// Starts a cluster in which a slate has at most as many placements as the other flows.
+/// Starts a cluster in which a slate has at most [`PLACEMENTS`].
 pub(crate) fn start_cluster(nodes: usize) -> Cluster {
-    let share = format!("settings.promoted_share={}", CLAIMS as f64 / f64::from(SLATE_LENGTH));
+    let share = format!("settings.promoted_share={}", PLACEMENTS as f64 / f64::from(SLATE_LENGTH));
     let cluster =
         Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16).with_args(&["--set", &share]));
     cluster.until_healthy();
     cluster
 }
 
-/// The usual mix with requests for offers.
+/// The usual mix with one call for each slate.
 pub(crate) fn recommended() -> Mix {
-    mix(Flow::Offers)
+    mix(Flow::Slate)
 }
 
-pub(crate) fn requests(mix: &Mix) -> Arc<[ScoreRequest]> {
+pub(crate) fn requests(mix: &Mix) -> Arc<[BuildSlateRequest]> {
     (0..REQUESTS).map(|number| mix.request(number)).collect()
 }
 
@@ -88,15 +83,14 @@ pub(crate) fn connect(addresses: &[String]) -> anyhow::Result<Vec<Channel>> {
 
 /// Servers that answer score requests.
 pub(crate) struct Scored {
-    /// Whether each request is sent as one BuildSlate call for a new listener.
-    pub(crate) builds_slates: bool,
+    pub(crate) flow: Flow,
     pub(crate) channels: Vec<Channel>,
     pub(crate) pids: Vec<u32>,
 }
 
 impl Scored {
     pub(crate) fn new(addresses: &[String], pids: Vec<u32>) -> anyhow::Result<Self> {
-        Ok(Self { builds_slates: false, channels: connect(addresses)?, pids })
+        Ok(Self { flow: Flow::Slate, channels: connect(addresses)?, pids })
     }
 
     /// Imports the campaigns of the usual mix into a cluster.
@@ -115,72 +109,59 @@ impl Scored {
         Ok(scored)
     }
 
-    /// Sends one request, and claims nothing.
-    pub(crate) async fn reply(&self, request: &ScoreRequest) -> anyhow::Result<ScoreResponse> {
-        Ok(ScoreServiceClient::new(self.channels[0].clone()).score(deadlined(request.clone())).await?.into_inner())
-    }
-
-    /// Sends one request, and claims its first offers.
-    pub(crate) async fn replies(&self, request: &ScoreRequest) -> anyhow::Result<(ScoreResponse, ClaimResponse)> {
-        score_and_claim(self.channels[0].clone(), request.clone()).await
+    /// Asks for the scores of one request.
+    pub(crate) async fn scores(&self, request: &BuildSlateRequest) -> anyhow::Result<GetScoresResponse> {
+        let asked = GetScoresRequest { slate: Some(own_slate_request(request)), explain: false };
+        Ok(SlateServiceClient::new(self.channels[0].clone()).get_scores(deadlined(asked)).await?.into_inner())
     }
 
     /// Checks that the requests get most of the placements that they want. A server that gives fewer would look fast.
-    pub(crate) async fn check(&self, requests: &[ScoreRequest]) -> anyhow::Result<()> {
+    pub(crate) async fn check(&self, requests: &[BuildSlateRequest]) -> anyhow::Result<()> {
         let mut placements = 0;
         for request in &requests[..SAMPLE] {
-            if self.builds_slates {
-                placements += build_slate(self.channels[0].clone(), request.clone()).await?.placements().count();
-                continue;
-            }
-            let (_, claimed) = self.replies(request).await?;
-            placements += claimed.results.iter().flat_map(|one| &one.placement).count();
+            placements += slate(self.flow, self.channels[0].clone(), request.clone()).await?.placements().count();
         }
-        ensure!(10 * placements >= 9 * SAMPLE * CLAIMS, "{SAMPLE} requests got only {placements} placements");
+        ensure!(10 * placements >= 9 * SAMPLE * PLACEMENTS, "{SAMPLE} requests got only {placements} placements");
         Ok(())
     }
 
-    /// Measures throughput after a warm-up, with `clients` concurrent callers. Each one sends a request, claims the first
-    /// offers of the reply, and then sends the next request.
+    /// Measures throughput after a warm-up, with `clients` concurrent callers. Each one gets a slate after the other.
     pub(crate) async fn measure(
         &self,
-        requests: &Arc<[ScoreRequest]>,
+        requests: &Arc<[BuildSlateRequest]>,
         clients: usize,
         length: Duration,
     ) -> anyhow::Result<Figure> {
         let channels = self.channels.clone();
         let requests = requests.clone();
-        let builds_slates = self.builds_slates;
+        let flow = self.flow;
         let call = move |client: usize, number: u64| {
             let request = requests[number as usize % requests.len()].clone();
             let channel = channels[client % channels.len()].clone();
-            if builds_slates {
-                Either::Left(build_slate(channel, request).map_ok(drop))
-            } else {
-                Either::Right(score_and_claim(channel, request).map_ok(drop))
-            }
+            slate(flow, channel, request).map_ok(drop)
         };
         load(clients, length, &self.pids, call).await
     }
 }
 
-pub(crate) async fn build_slate(channel: Channel, request: ScoreRequest) -> anyhow::Result<BuildSlateResponse> {
+/// Gets the slate of a new listener.
+pub(crate) async fn slate(
+    flow: Flow,
+    channel: Channel,
+    request: BuildSlateRequest,
+) -> anyhow::Result<BuildSlateResponse> {
     static LISTENERS: AtomicUsize = AtomicUsize::new(0);
     let listener_id = LISTENERS.fetch_add(1, Ordering::Relaxed).to_string();
-    let request = BuildSlateRequest { listener_id, ..BuildSlateRequest::like(request) };
-    Ok(SlateServiceClient::new(channel).build_slate(deadlined(request)).await?.into_inner())
-}
-
-/// The second reply is empty if the first one has nothing to claim.
-async fn score_and_claim(channel: Channel, request: ScoreRequest) -> anyhow::Result<(ScoreResponse, ClaimResponse)> {
-    let mut client = ScoreServiceClient::new(channel);
-    let scored = client.score(deadlined(request)).await?.into_inner();
-    let offers = scored.offers.iter().filter(|offer| !offer.protects).take(CLAIMS);
-    let claim = ClaimRequest { quotes: offers.map(|offer| offer.quote.clone()).collect(), ..ClaimRequest::default() };
-    if claim.quotes.is_empty() {
-        return Ok((scored, ClaimResponse::default()));
+    let request = BuildSlateRequest { listener_id, ..request };
+    let mut client = SlateServiceClient::new(channel);
+    if flow == Flow::Slate {
+        return Ok(client.build_slate(deadlined(request)).await?.into_inner());
     }
-    Ok((scored, client.claim(deadlined(claim)).await?.into_inner()))
+    let own = own_slate_request(&request);
+    let asked = GetScoresRequest { slate: Some(own.clone()), explain: false };
+    let scores = client.get_scores(deadlined(asked)).await?.into_inner();
+    let finished = client.finish_slate(deadlined(finish_request(own, &scores))).await?.into_inner();
+    Ok(finished.slate.unwrap_or_default())
 }
 
 fn deadlined<Message>(message: Message) -> Request<Message> {

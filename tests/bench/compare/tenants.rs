@@ -116,7 +116,7 @@ impl Node {
         let authorization: MetadataValue<Ascii> = format!("Bearer {}", token.trim()).parse()?;
         let ranker = |channel| Caller { channel, authorization: authorization.clone() };
         let rankers: Arc<[Caller]> = connect(&cluster.addresses())?.into_iter().map(ranker).collect();
-        let mix = Mix { campaigns, ..mix(Flow::Offers) };
+        let mix = Mix { campaigns, ..mix(Flow::Slate) };
         let end_ms = SystemClock::default().now_ms() + DAY_MS;
         rankers[0].import(mix.specs(end_ms).into_iter()).await?;
         let requests = (0..REQUESTS).map(|number| encode(&mix.request(number))).collect();
@@ -140,7 +140,7 @@ impl Node {
         move |number, deadline| {
             let ranker = rankers[number as usize % rankers.len()].clone();
             let request = requests[number as usize % requests.len()].clone();
-            Box::pin(async move { ranker.call_until(Method::Score, vec![request], deadline).await.is_ok() })
+            Box::pin(async move { ranker.call_until(Method::BuildSlate, vec![request], deadline).await.is_ok() })
         }
     }
 

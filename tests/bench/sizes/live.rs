@@ -44,7 +44,7 @@ pub(crate) async fn measure(size: usize, args: &Args) -> anyhow::Result<Column> 
     cluster.until_balanced();
     let empty_bytes = memory_bytes(&cluster, "VmRSS")?;
     let options = Options {
-        mix: Mix { campaigns: size, candidates: args.candidates, flow: Flow::Slate, ..scores::recommended() },
+        mix: Mix { campaigns: size, candidates: args.candidates, ..scores::recommended() },
         warm_up: Duration::from_secs(1),
         ..options(&cluster.addresses(), size, args.rate, Duration::from_secs(args.seconds))
     };

@@ -28,7 +28,7 @@ use andante_file_store::Target;
 use andante_testkit::{
     campaign::spec,
     served::{self, Served},
-    trio::{NODES, Trio, request, streamed},
+    trio::{NODES, Trio, slate_request, streamed},
 };
 use andante_virtual_time::{caller_env, wait_a_moment};
 use prost::Message as _;
@@ -166,8 +166,9 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
     };
     let refused = client.finish_restore(&finish).await.unwrap_err().to_string();
     assert!(refused.contains("0 campaigns with the digest"), "{refused}");
-    let answer = node.score().score(request(&quiet(0))).await.expect("answers").into_inner();
-    assert_eq!(answer.offers, []);
+    let asked = v1::GetScoresRequest { slate: Some(slate_request(&quiet(0))), explain: false };
+    let answer = node.slates().get_scores(asked).await.expect("answers").into_inner();
+    assert!(answer.scores.iter().all(|score| *score == 0.0), "{answer:?}");
 }
 
 #[tokio::test(start_paused = true)]

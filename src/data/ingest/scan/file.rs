@@ -110,12 +110,19 @@ impl Scanner {
             Ok(()) => Fate::Known,
             Err(Unfinished::Stopped) => Fate::Interrupted,
             Err(Unfinished::Cut(why)) if ending == Ending::Open => self.wait_for(name.clone(), &why, began),
-            Err(Unfinished::Cut(why) | Unfinished::Unreadable(why)) => {
+            Err(Unfinished::Cut(why)) => {
+                self.batcher.reject_damaged_file(why);
+                Fate::Rejected
+            }
+            Err(Unfinished::Unreadable(why)) => {
                 self.batcher.reject_file("bad_file", why);
-                (progress.has_bad_rows, pause) = (true, began + REJECTED_PAUSE);
                 Fate::Rejected
             }
         };
+        if matches!(fate, Fate::Rejected) {
+            progress.has_bad_rows = true;
+            pause = began + REJECTED_PAUSE;
+        }
         progress.is_done = !matches!(fate, Fate::Interrupted | Fate::Unfinished);
         if self.options.every.is_some() && failure.is_none() {
             self.paused.insert(name.clone(), Some(pause));

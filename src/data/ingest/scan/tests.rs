@@ -198,6 +198,17 @@ fn the_progress_of_version_0_5_carries_over_into_a_rotation() {
 }
 
 #[test]
+fn a_damaged_file_is_only_rejected_even_if_it_is_the_only_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| folder.path().join(name);
+    fs::create_dir(path("log")).expect("creates");
+    // A gzip file that ends after its header.
+    fs::write(path("log/cut.gz"), [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3]).expect("writes");
+    let ran = scan(Target::Directory(path("log")), &path("state"), Duration::ZERO, &MappingOptions::default());
+    assert_eq!(ran, read(&[], &["bad_file"]));
+}
+
+#[test]
 fn a_table_without_a_header_is_rejected_unless_its_progress_has_one() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name);

@@ -55,8 +55,8 @@ enum Command {
     Read(read::Args),
     /// Print the decisions and their placements for a sample of listeners as JSON lines.
     ///
-    /// The nodes record them only while the command runs. The field `type` is `decision`, or `claim` for a placement. It is `dropped`
-    /// if records were lost because the output was too slow, and `unreachable` if a node has stopped answering.
+    /// The nodes record them only while the command runs. The field `type` is `decision`, or `claim` for a placement.
+    /// It is `dropped` if records were lost because the output was too slow, and `unreachable` if a node has stopped answering.
     #[command(after_help = decisions::HELP)]
     Decisions(decisions::Args),
     /// Print the placement ids of tokens, as the feed and the decision log have them.

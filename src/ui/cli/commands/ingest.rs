@@ -42,7 +42,7 @@ Examples:
 
 Exit codes:
   0  Every row has its result, or a continuous run was stopped.
-  2  An option is invalid, or nothing in the log fits the mapping.
+  2  An option is invalid, a pipe is cut off, or nothing in the log fits the mapping.
   4  The cluster or the storage service refused a request, or the state is in use or belongs to another source.
   5  An outage lasted longer than --give-up-after. The next run continues.
   8  The log was read to its end, and some rows or files are in the file of rejects.";

@@ -36,7 +36,7 @@ pub(super) struct ListArgs {
     /// Remove the tags with these keys.
     #[arg(long = "remove-tag", value_name = "KEY,...", conflicts_with = "labels")]
     remove_labels: Vec<String>,
-    /// Empty one or more of the lists `markets`, `surfaces` and `labels`. A campaign with no list of markets or
+    /// Empty one or more of the lists `markets`, `surfaces` and `tags`. A campaign with no list of markets or
     /// surfaces promotes in all of them.
     #[arg(long, value_name = "LIST,...", value_delimiter = ',', value_parser = list)]
     clear: Vec<List>,
@@ -47,11 +47,11 @@ pub(super) struct ListArgs {
 enum List {
     Markets,
     Surfaces,
-    Labels,
+    Tags,
 }
 
 fn list(text: &str) -> Result<List, String> {
-    List::from_str(text.trim(), true).map_err(|_| "expected one of the words markets, surfaces or labels".to_owned())
+    List::from_str(text.trim(), true).map_err(|_| "expected one of the words markets, surfaces or tags".to_owned())
 }
 
 /// What is to be added to lists, and removed from them.
@@ -77,7 +77,7 @@ impl ListArgs {
         for (list, is_changed, name) in [
             (List::Markets, given([&spec.markets, &self.add_markets, &self.remove_markets]), "markets"),
             (List::Surfaces, given([&spec.surfaces, &self.add_surfaces, &self.remove_surfaces]), "surfaces"),
-            (List::Labels, given([&spec.labels, &self.add_labels, &self.remove_labels]), "labels"),
+            (List::Tags, given([&spec.labels, &self.add_labels, &self.remove_labels]), "tags"),
         ] {
             if is_changed && self.clear.contains(&list) {
                 return Err(Failure::usage(format!(
@@ -100,7 +100,7 @@ impl ListArgs {
                     spec.surfaces.clear();
                     "surfaces"
                 }
-                List::Labels => {
+                List::Tags => {
                     spec.labels.clear();
                     "labels"
                 }
@@ -274,7 +274,7 @@ mod tests {
             (&["--remove-market", "SE", "--add-market", "NO"], "markets", json!(["NO"])),
             (&["--clear", "markets"], "markets", json!([])),
             (&["--market", "all"], "markets", json!([])),
-            (&["--clear", "Labels"], "labels", json!({})),
+            (&["--clear", "Tags"], "labels", json!({})),
             (&["--add-tag", "lang=sv"], "labels", json!({"genre": "folk", "lang": "sv"})),
             (&["--add-tag", "genre=jazz"], "labels", json!({"genre": "jazz"})),
             (&["--remove-tag", "genre"], "labels", json!({})),
@@ -307,12 +307,12 @@ mod tests {
         }
         for args in [
             ["--clear", "markets", "--market", "SE"],
-            ["--clear", "labels", "--add-tag", "a=1"],
+            ["--clear", "tags", "--add-tag", "a=1"],
             ["--track", "a", "--add-track", "b"],
         ] {
             let error = change(&args, &["SE"]).expect_err("contradicts itself");
             assert!(error.contains("can't be used with") || error.contains("cannot be used with"), "{args:?}: {error}");
         }
-        assert!(change(&["--clear", "tracks"], &[]).expect_err("needs one").contains("markets, surfaces or labels"));
+        assert!(change(&["--clear", "tracks"], &[]).expect_err("needs one").contains("markets, surfaces or tags"));
     }
 }
