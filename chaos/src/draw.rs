@@ -12,8 +12,8 @@ use crate::{
 const KINDS: std::ops::RangeInclusive<u64> = 4..=7;
 /// Mean pause between two faults, milliseconds.
 const PAUSES_MS: &[u64] = &[800, 2_000, 2_000, 4_000, 6_000];
-/// Shares of score requests that ask for offers. Every plan has some.
-const OFFERS: &[f64] = &[0.2, 0.3, 0.3, 0.6];
+/// Shares of the slates for which a ranker makes a proposal. Every plan has some.
+const PROPOSALS: &[f64] = &[0.2, 0.3, 0.3, 0.6];
 /// Mean pause between two visits of returning listeners, of all clients together.
 const RETURNING_PAUSE_MS: u64 = 200;
 /// One plan in this many has a mistake of an operator.
@@ -43,7 +43,7 @@ impl Plan {
         // Many shards cost much, and show little that a few don't.
         let shards = if dice.one_in(20) { 16 } else { *dice.pick(&[1, 2, 3, 4, 4, 6, 8]) };
         let recommended = !Dice::new(seed, "set-up").one_in(OLDER_ONE_IN);
-        let load = Load { recommended, offers: *Dice::new(seed, "offers").pick(OFFERS), ..load(&dice) };
+        let load = Load { recommended, proposals: *Dice::new(seed, "proposals").pick(PROPOSALS), ..load(&dice) };
         let hosts = nodes + load.clients;
         let skewed = dice.one_in(3);
         let mut plan = Self {
@@ -230,7 +230,7 @@ fn settings(dice: &Dice, hold_ms: u64) -> Settings {
 
 fn load(dice: &Dice) -> Load {
     let clients = dice.within(2..=4);
-    let quotes_per_claim = dice.within(1..=4);
+    let placements_per_slate = dice.within(1..=4);
     Load {
         clients: clients as u32,
         campaigns: dice.within(6..=24) as u32,
@@ -238,10 +238,10 @@ fn load(dice: &Dice) -> Load {
         hold_ms: if dice.one_in(50) { 60_000 } else { dice.within(10_000..=30_000) },
         // Of all clients together, one request in 10 to 20 ms, or fewer that place more: most runs bill some thousand
         // tokens, and requests are what a run costs.
-        pause_ms: clients * dice.within(10..=20) * (1 + quotes_per_claim) / 2,
+        pause_ms: clients * dice.within(10..=20) * (1 + placements_per_slate) / 2,
         returning_pause_ms: clients * RETURNING_PAUSE_MS,
         catches_up: true,
-        quotes_per_claim: quotes_per_claim as u32,
+        placements_per_slate: placements_per_slate as u32,
         // The pace is that of a flight of ten minutes.
         deliveries: *dice.pick(&[10_000, 40_000, 200_000]),
         hot: *dice.pick(&[0.0, 0.1, 0.6]),

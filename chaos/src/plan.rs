@@ -102,11 +102,11 @@ pub struct Load {
     /// Clients shorten `pause_ms` while the run has billed too little to count.
     #[serde(default)]
     pub catches_up: bool,
-    /// The most offers that a ranker claims at once. Slates are long enough for that many placements.
-    pub quotes_per_claim: u32,
-    /// Share of score requests that ask for offers. The others ask for finished slates.
+    /// Slates are long enough for this many placements, and for at least two.
+    pub placements_per_slate: u32,
+    /// Share of the slates for which a ranker gets scores and makes a proposal. The others come from BuildSlate.
     #[serde(default)]
-    pub offers: f64,
+    pub proposals: f64,
     /// Deliveries that a campaign's budget pays for; few exhaust it.
     pub deliveries: u64,
     /// Share of all requests that include the same campaign.

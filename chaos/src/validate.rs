@@ -43,7 +43,7 @@ fn load(load: &Load) -> anyhow::Result<()> {
     ensure!(load.campaigns > 0, "campaigns must be at least 1");
     within("hold_ms", load.hold_ms, HOLD_MIN_MS..=HOLD_MAX_MS)?;
     let shares = [
-        ("offers", load.offers),
+        ("proposals", load.proposals),
         ("hot", load.hot),
         ("duplicated", load.duplicated),
         ("not_used", load.not_used),
@@ -101,7 +101,7 @@ mod tests {
         refuses(|plan| plan.schedule[0].on = vec![2], "on must be from 0 to 1, but is 2");
         refuses(|plan| plan.schedule[0].on.clear(), "at least one position");
         refuses(|plan| plan.schedule[0].fault = "crsh".into(), "no fault named crsh");
-        refuses(|plan| plan.load.offers = 50.0, "load: offers must be from 0 to 1");
+        refuses(|plan| plan.load.proposals = 50.0, "load: proposals must be from 0 to 1");
         refuses(|plan| plan.load.hold_ms = 10, "load: hold_ms must be from 10000");
         refuses(|plan| plan.latency_ms = (5, 1), "latency_ms must begin with the shorter time");
         refuses(|plan| plan.expects = vec!["standby-off".into()], "no situation named standby-off");

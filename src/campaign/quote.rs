@@ -24,7 +24,6 @@
 
 use std::ops::Range;
 
-use andante_machine::mutant;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
@@ -142,7 +141,6 @@ impl<'a> Quote<'a> {
         }
         match keys.verify(key_id, signed, MAC_BYTES) {
             Ok(()) => {}
-            Err(_) if mutant!(QuoteNotChecked) => {}
             Err(TokenError::KeyAhead) => return Err(QuoteError::KeyAhead),
             Err(_) => return Err(QuoteError::Invalid),
         }
@@ -160,7 +158,7 @@ impl<'a> Quote<'a> {
             score: f32::from_bits(read.take(4) as u32),
             track_id: str::from_utf8(&bytes[HEAD_BYTES..HEAD_BYTES + track_bytes]).map_err(|_| QuoteError::Invalid)?,
         };
-        if now_ms > u64::from(quote.expires_s) * 1_000 && !mutant!(QuoteNeverExpires) {
+        if now_ms > u64::from(quote.expires_s) * 1_000 {
             return Err(QuoteError::Expired);
         }
         Ok(quote)

@@ -42,7 +42,7 @@ pub(super) fn of(plan: &Plan) -> Vec<Plan> {
     add(edited(plan, |plan| plan.load.forgets_nodes = false));
     add(edited(plan, |plan| plan.load.balances = false));
     add(edited(plan, |plan| plan.load.restores = false));
-    add(edited(plan, |plan| plan.load.offers = 0.0));
+    add(edited(plan, |plan| plan.load.proposals = 0.0));
     add(edited(plan, |plan| plan.load.returning_pause_ms = 0));
     add(edited(plan, |plan| plan.load.late_window_ms = 0));
     add(edited(plan, |plan| plan.load.reversed = 0.0));
@@ -128,11 +128,11 @@ mod tests {
             campaigns: 5,
             hold_ms: 10_000,
             pause_ms: 50,
-            quotes_per_claim: 2,
+            placements_per_slate: 2,
             deliveries: 1_000,
             hot: 0.1,
             duplicated: 0.1,
-            offers: 0.0,
+            proposals: 0.0,
             not_used: 0.1,
             late: 0.1,
             lost: 0.1,

@@ -11,14 +11,12 @@ use crate::linearizability::Operation;
 
 /// A request that a client sends, or the reply that it receives. Times are true, simulated milliseconds.
 pub enum ClientEvent<'a> {
-    /// A request for offers was answered.
+    /// A request for scores was answered.
     Scored {
-        /// Position of the node that received the request.
-        node: usize,
-        /// The request.
-        request: &'a v1::ScoreRequest,
+        /// The request, which always has an own slate.
+        request: &'a v1::BuildSlateRequest,
         /// The reply.
-        reply: &'a v1::ScoreResponse,
+        reply: &'a v1::GetScoresResponse,
         /// When the client sent the request.
         called_ms: u64,
         /// When the client received the reply.
@@ -44,11 +42,9 @@ pub enum ClientEvent<'a> {
     },
     /// The second slate of a pair has arrived.
     Compared(Compared<'a>),
-    /// A claim has ended.
-    Claimed(Claimed<'a>),
-    /// The slate or the claim reply that has just arrived has this placement.
+    /// The slate that has just arrived has this placement.
     Placed(Placed<'a>),
-    /// A request for a slate, for offers or for a claim was not answered by its deadline.
+    /// A request for a slate or for scores was not answered by its deadline.
     Unanswered {
         /// Position of the client.
         client: usize,
@@ -129,33 +125,7 @@ pub enum ClientEvent<'a> {
     OptInsExported(&'a v1::ExportOptInsResponse),
 }
 
-/// A claim and its reply. Times are true, simulated milliseconds.
-pub struct Claimed<'a> {
-    /// Position of the client.
-    pub client: usize,
-    /// Position of the node that received the claim.
-    pub node: usize,
-    /// The listener for whom the offers were made.
-    pub listener_id: &'a str,
-    /// The claim.
-    pub request: &'a v1::ClaimRequest,
-    /// The reply, or `None` after an error.
-    pub reply: Option<&'a v1::ClaimResponse>,
-    /// When the client sent the claim.
-    pub called_ms: u64,
-    /// When the client received the reply or the error.
-    pub returned_ms: u64,
-}
-
-impl Claimed<'_> {
-    /// Each quote with its result. There are none after an error.
-    pub fn results(&self) -> impl Iterator<Item = (&[u8], &v1::ClaimResult)> {
-        let results = self.reply.into_iter().flat_map(|reply| &reply.results);
-        self.request.quotes.iter().map(Vec::as_slice).zip(results)
-    }
-}
-
-/// A placement that a client has received, in a slate or for a quote. Times are true, simulated milliseconds.
+/// A placement that a client has received. Times are true, simulated milliseconds.
 pub struct Placed<'a> {
     /// The listener.
     pub listener_id: &'a str,
@@ -163,8 +133,6 @@ pub struct Placed<'a> {
     pub call: u64,
     /// The placement.
     pub placement: &'a v1::Placement,
-    /// Whether a claim set its own hold time.
-    pub has_own_hold: bool,
     /// When the client sent the request.
     pub called_ms: u64,
     /// When the client received the reply.

@@ -2,7 +2,6 @@
 
 mod clients;
 mod nodes;
-mod quote;
 mod slates;
 mod token;
 
@@ -10,9 +9,8 @@ use andante_campaign::book::Book;
 use andante_cluster::ShardId;
 
 pub use self::{
-    clients::{Claimed, ClientEvent, Placed, SelectionChanged},
+    clients::{ClientEvent, Placed, SelectionChanged},
     nodes::{Appended, Applied, Copied, NodeEvent, Stored, Write},
-    quote::QuoteId,
     slates::{Built, Compared, Measured, RETURNING_SURFACE},
     token::{AllowanceId, TokenId, has_history},
 };

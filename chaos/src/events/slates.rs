@@ -12,6 +12,8 @@ pub struct Built<'a> {
     pub node: usize,
     /// The request.
     pub request: &'a v1::BuildSlateRequest,
+    /// For FinishSlate, the positions of the proposal's tracks among the request's candidates.
+    pub proposal: Option<&'a [u32]>,
     /// The reply.
     pub reply: &'a v1::BuildSlateResponse,
     /// When the client sent the request, in true, simulated milliseconds.
@@ -24,6 +26,30 @@ impl Built<'_> {
     /// The reply's placements, including those of a hold-out.
     pub fn placements(&self) -> impl Iterator<Item = &v1::Placement> {
         self.reply.placements().chain(&self.reply.held_out)
+    }
+
+    /// The ids of the proposal's tracks, in order. A reply of BuildSlate has none.
+    pub fn proposed(&self) -> Vec<&str> {
+        let mut proposed = Vec::new();
+        for position in self.proposal.unwrap_or_default() {
+            let position = *position as usize;
+            match self.request.candidates.get(position) {
+                Some(candidate) => proposed.push(candidate.track_id.as_str()),
+                None => proposed.push(self.request.track_ids[position].as_str()),
+            }
+        }
+        proposed
+    }
+
+    /// The ids of the tracks that the proposal adds to the own slate.
+    pub fn added(&self) -> Vec<&str> {
+        let mut added = Vec::new();
+        for (position, track_id) in self.proposal.unwrap_or_default().iter().zip(self.proposed()) {
+            if *position >= self.request.slate_length {
+                added.push(track_id);
+            }
+        }
+        added
     }
 }
 

@@ -49,7 +49,7 @@ pub fn has_history(token: &[u8]) -> bool {
 }
 
 /// The number in up to eight bytes.
-pub(super) fn big_endian(bytes: &[u8]) -> u64 {
+fn big_endian(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 

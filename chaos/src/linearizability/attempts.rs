@@ -80,7 +80,6 @@ impl Attempts {
         match outcome {
             Outcome::Unknown => unknown.into_iter().collect(),
             Outcome::Refused(_) => unknown.into_iter().chain([answered(called)]).collect(),
-            Outcome::Placed { .. } => vec![answered(called)],
             Outcome::Shown(_) | Outcome::Gone if self.action == Action::Read => vec![answered(called)],
             Outcome::Shown(_) | Outcome::Gone => vec![answered(self.maybe_applied_since.unwrap_or(called))],
         }

@@ -13,8 +13,6 @@
 //! - A campaign that is being deleted is removed at any time. Nothing else changes but by an operation: a history
 //!   starts before the first create and is shorter than the time after which ended campaigns are purged.
 //! - Of a campaign created without an answer the number is not known until it is observed.
-//! - A claim that got a token shows that the version of its offer was current and active, and had the token's price. A
-//!   node may be behind, so whoever records a claim moves its call back by the longest time that this may last.
 //!
 //! Campaigns are independent of each other, so that each is checked alone. What the ledger shows is not checked: it
 //! changes without operations.

@@ -37,8 +37,6 @@ pub(super) enum Step {
     Applied(Action),
     /// The campaign is this.
     Shown(Observation),
-    /// The campaign is active and has this version and this price.
-    Placed(Version, u64),
     /// A campaign that was being deleted is gone.
     Vanished,
     /// It was not applied, for this reason.
@@ -49,16 +47,9 @@ pub(super) enum Step {
 
 impl Step {
     /// The steps of an operation, the second one after the first. None if it proves nothing: reads without an answer,
-    /// claims without a token, and refusals for reasons that are not modelled.
+    /// and refusals for reasons that are not modelled.
     pub(super) fn of(operation: &Operation) -> Vec<Self> {
         let action = operation.action;
-        if let Action::Claim { version } = action {
-            return match operation.outcome {
-                Outcome::Placed { price_micros } => vec![Step::Placed(version, price_micros)],
-                Outcome::Refused(_) | Outcome::Unknown => vec![],
-                Outcome::Shown(_) | Outcome::Gone => vec![Step::Impossible],
-            };
-        }
         let is_delete = matches!(action, Action::Delete { .. });
         match operation.outcome {
             Outcome::Unknown if action == Action::Read => vec![],
@@ -72,7 +63,7 @@ impl Step {
             Outcome::Shown(observed) => vec![Step::Made(action, observed)],
             // A repetition receives the answer that the first try's campaign is gone, even if a later one exists.
             Outcome::Gone if is_delete || operation.has_request_id => vec![Step::Applied(action), Step::Vanished],
-            Outcome::Gone | Outcome::Placed { .. } => vec![Step::Impossible],
+            Outcome::Gone => vec![Step::Impossible],
         }
     }
 
@@ -106,7 +97,6 @@ impl Specification for CampaignModel {
             }
             Step::Applied(action) => self.written(action, None),
             Step::Shown(observed) => self.shown(observed),
-            Step::Placed(version, price_micros) => self.placed(*version, *price_micros),
             Step::Vanished => self.vanished(),
             Step::Refused(action, refusal) => self.refused(action, *refusal),
             Step::Impossible => None,
@@ -125,7 +115,6 @@ impl Specification for CampaignModel {
     fn age_max(step: &Step) -> Option<Version> {
         match step {
             Step::Made(_, observed) | Step::MadeBefore(_, observed) | Step::Shown(observed) => Some(observed.version),
-            Step::Placed(version, _) => Some(*version),
             Step::Applied(_) | Step::Vanished | Step::Refused(..) | Step::Impossible => None,
         }
     }
@@ -133,7 +122,7 @@ impl Specification for CampaignModel {
     fn is_observation(step: &Step) -> bool {
         match step {
             Step::Made(..) | Step::MadeBefore(..) | Step::Applied(_) => false,
-            Step::Shown(_) | Step::Placed(..) | Step::Vanished | Step::Refused(..) | Step::Impossible => true,
+            Step::Shown(_) | Step::Vanished | Step::Refused(..) | Step::Impossible => true,
         }
     }
 }
@@ -142,7 +131,7 @@ impl CampaignModel {
     /// After a write that is applied here; `None` if it can't be. What is created has the `incarnation`.
     fn written(&self, action: &Action, incarnation: Option<u32>) -> Option<Self> {
         match *action {
-            Action::Read | Action::Claim { .. } => None,
+            Action::Read => None,
             Action::Create { budget_micros, price_micros } => {
                 let gone = self.vanished()?;
                 let state = State::Active;
@@ -196,13 +185,6 @@ impl CampaignModel {
         let campaign = next.campaign.as_ref()?;
         let there = (campaign.budget_micros, campaign.price_micros, campaign.state);
         (there == (budget_micros, price_micros, state)).then_some(next)
-    }
-
-    /// If the campaign can issue a token at this price for an offer of this version.
-    fn placed(&self, version: Version, price_micros: u64) -> Option<Self> {
-        let next = self.is_version(version)?;
-        let campaign = next.campaign.as_ref()?;
-        (campaign.state == State::Active && campaign.price_micros == price_micros).then_some(next)
     }
 
     fn is_version(&self, version: Version) -> Option<Self> {
@@ -266,14 +248,14 @@ impl Action {
         match self {
             Action::Update { .. } | Action::Pause { .. } | Action::Resume { .. } => !state.can_deliver(),
             Action::End { .. } => state == State::Deleting,
-            Action::Create { .. } | Action::Read | Action::Delete { .. } | Action::Claim { .. } => false,
+            Action::Create { .. } | Action::Read | Action::Delete { .. } => false,
         }
     }
 
     /// The version that a conditional write expects.
     pub fn expected(&self) -> Option<Version> {
         match self {
-            Action::Create { .. } | Action::Read | Action::Claim { .. } => None,
+            Action::Create { .. } | Action::Read => None,
             Action::Update { expected, .. }
             | Action::Pause { expected }
             | Action::Resume { expected }

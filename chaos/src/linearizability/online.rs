@@ -41,8 +41,6 @@ impl Online {
             Outcome::Refused(Refusal::NotFound) => None,
             // The answer does not say which campaign is gone: a repetition can receive it while a later one exists.
             Outcome::Gone | Outcome::Refused(_) | Outcome::Unknown => return Ok(()),
-            // A node that is behind may place an offer of an older version.
-            Outcome::Placed { .. } => return Ok(()),
         };
         let past = self.campaigns.entry(operation.campaign.clone()).or_default();
         let known = past.known_before(operation.called);

@@ -63,11 +63,6 @@ pub enum Action {
         /// As for [`Action::Update`].
         expected: Option<Version>,
     },
-    /// Claims one of its offers. The claim changes nothing that an answer shows.
-    Claim {
-        /// The version that made the offer.
-        version: Version,
-    },
 }
 
 /// The answer to a request.
@@ -77,11 +72,6 @@ pub enum Outcome {
     Shown(Observation),
     /// It was applied, and the campaign was deleted and is gone. Without a request id only a delete is answered so.
     Gone,
-    /// A claim got a token.
-    Placed {
-        /// The token's price.
-        price_micros: u64,
-    },
     /// Nothing was changed.
     Refused(Refusal),
     /// No answer, or one that leaves open whether the write was or will be applied.
@@ -178,7 +168,6 @@ impl fmt::Display for Action {
             Action::Create { budget_micros, price_micros } => {
                 return write!(f, "create budget={budget_micros} price={price_micros}");
             }
-            Action::Claim { version } => return write!(f, "claim an offer of {version}"),
             Action::Read => ("read", &None),
             Action::Update { budget_micros, price_micros, expected } => {
                 f.write_str("update")?;
@@ -201,7 +190,6 @@ impl fmt::Display for Outcome {
         match self {
             Outcome::Shown(observed) => observed.fmt(f),
             Outcome::Gone => f.write_str("gone"),
-            Outcome::Placed { price_micros } => write!(f, "placed price={price_micros}"),
             Outcome::Refused(Refusal::NotFound) => f.write_str("not found"),
             Outcome::Refused(Refusal::AlreadyExists) => f.write_str("already exists"),
             Outcome::Refused(Refusal::StaleEtag) => f.write_str("stale etag"),

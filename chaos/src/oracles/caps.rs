@@ -15,7 +15,7 @@ use andante_cluster::{NodeId, ShardId};
 
 use super::{Found, Oracle};
 use crate::{
-    events::{AllowanceId, Applied, Built, Claimed, ClientEvent, Placed, QuoteId, TokenId, has_history},
+    events::{AllowanceId, Applied, Built, ClientEvent, Placed, TokenId, has_history},
     markers::Markers,
     plan::Plan,
     workloads::campaigns::{self, ALBUM, ALBUM_CAP},
@@ -101,7 +101,7 @@ impl Caps {
     }
 
     fn placed(&mut self, placed: &Placed<'_>) -> Found {
-        let Placed { listener_id, call, placement, has_own_hold, called_ms, returned_ms } = *placed;
+        let Placed { listener_id, call, placement, called_ms, returned_ms } = *placed;
         let Some((cap, window_ms)) = campaigns::frequency_cap(self.is_recommended, &placement.campaign) else {
             return Ok(());
         };
@@ -118,7 +118,7 @@ impl Caps {
         if self.serve_only.contains(&holder) {
             return Err(format!("a serve-only node issued {token:?} without a history, although it cannot count"));
         }
-        if self.late.contains(&token.allowance()) && !has_own_hold && !placement.hold_out {
+        if self.late.contains(&token.allowance()) && !placement.hold_out {
             self.lasting.insert(token);
         }
         let shard = ShardId(campaigns::shard_of(&placement.campaign, self.shards));
@@ -188,15 +188,26 @@ impl Caps {
         }
     }
 
-    /// Marks the claims that were refused because of a token that no longer reserves any money.
-    fn mark_refusals(&self, claimed: &Claimed<'_>) {
-        let refused = claimed.results().filter(|(_, result)| result.status() == v1::ClaimStatus::FrequencyCap);
-        for QuoteId { campaign, version, .. } in refused.filter_map(|(quote, _)| QuoteId::read(quote)) {
-            let earlier = self.placed.get(&(campaign, version.incarnation, claimed.listener_id.to_owned()));
-            match earlier.and_then(|earlier| self.finished.get(&earlier.last()?.token)) {
-                Some(true) => self.markers.hit("hold-out-counted-for-cap"),
-                Some(false) => self.markers.hit("finished-play-counted-for-cap"),
-                None => {}
+    /// Marks a proposed track without a token, if its strict cap is filled by a token that no longer reserves any money.
+    fn mark_finished(&self, built: &Built<'_>) {
+        for track_id in built.added() {
+            let Some(campaign) = campaigns::of_track(track_id) else { continue };
+            let Some((1, window_ms)) = campaigns::frequency_cap(self.is_recommended, campaign) else { continue };
+            if built.placements().any(|placement| placement.campaign == campaign) {
+                continue;
+            }
+            let key = campaign_key(campaign);
+            for ((.., listener), earlier) in self.placed.range((key, 0, String::new())..(key, u32::MAX, String::new()))
+            {
+                let Some(latest) = earlier.last() else { continue };
+                if *listener != built.request.listener_id || latest.called_ms + window_ms < built.returned_ms {
+                    continue;
+                }
+                match self.finished.get(&latest.token) {
+                    Some(true) => self.markers.hit("hold-out-counted-for-cap"),
+                    Some(false) => self.markers.hit("finished-play-counted-for-cap"),
+                    None => {}
+                }
             }
         }
     }
@@ -242,8 +253,10 @@ impl Oracle for Caps {
         match event {
             _ if self.clocks_are_wrong => {}
             ClientEvent::Placed(placed) => self.placed(placed)?,
-            ClientEvent::Claimed(claimed) => self.mark_refusals(claimed),
-            ClientEvent::Built(built) => self.mark_silent(built),
+            ClientEvent::Built(built) => {
+                self.mark_silent(built);
+                self.mark_finished(built);
+            }
             ClientEvent::Reversing(token) => {
                 if let Some(token) = TokenId::read(token) {
                     self.lasting.remove(&token);
@@ -309,8 +322,7 @@ mod tests {
         let placement = &v1::Placement { campaign: ALBUM.to_owned(), token, ..Default::default() };
         let called_ms = second * 1_000;
         let returned_ms = called_ms + 10;
-        let placed =
-            Placed { listener_id: "anna", call: second, placement, has_own_hold: false, called_ms, returned_ms };
+        let placed = Placed { listener_id: "anna", call: second, placement, called_ms, returned_ms };
         oracle.placed(&placed).is_ok()
     }
 

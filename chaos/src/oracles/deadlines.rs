@@ -1,5 +1,5 @@
-//! A running node answers a score request or a claim by its deadline, whatever other nodes do. Its reply says what is
-//! missing.
+//! A running node answers a request for a slate or for scores by its deadline, whatever other nodes do. Its reply says
+//! what is missing.
 
 use std::collections::BTreeMap;
 

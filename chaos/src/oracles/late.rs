@@ -22,8 +22,6 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Undecided,
-    /// Its request set a hold time, so it can bill only while its allowance is open.
-    OnTimeOnly,
     Billed,
     BilledLate,
     Unfunded,
@@ -53,7 +51,7 @@ impl Late {
         match (status, before) {
             (Status::BilledLate | Status::Unfunded, _) => return self.decide_late(applied, token, status),
             (Status::Billed, _) => drop(self.fates.insert(token, Fate::Billed)),
-            (Status::Released, Some(Fate::Undecided | Fate::OnTimeOnly)) => drop(self.fates.insert(token, Fate::Void)),
+            (Status::Released, Some(Fate::Undecided)) => drop(self.fates.insert(token, Fate::Void)),
             (Status::Duplicate, Some(Fate::BilledLate)) if is_archived && is_stream => {
                 self.markers.hit("late-retry-met-archive");
             }
@@ -119,7 +117,6 @@ impl Late {
                 return broken("a billing must be remembered during its window");
             }
             (Fate::Undecided, false) if status == ClosedUnknown => self.markers.hit("play-after-late-window"),
-            (Fate::OnTimeOnly, true) if status == RefusedClosed => self.markers.hit("own-hold-not-billed-late"),
             _ => {}
         }
         Ok(())
@@ -158,11 +155,7 @@ impl Oracle for Late {
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match event {
             ClientEvent::Placed(placed) => {
-                let fate = match (placed.placement.hold_out, placed.has_own_hold) {
-                    (true, _) => Fate::Void,
-                    (false, true) => Fate::OnTimeOnly,
-                    (false, false) => Fate::Undecided,
-                };
+                let fate = if placed.placement.hold_out { Fate::Void } else { Fate::Undecided };
                 self.fates.extend(placed.token().map(|token| (token, fate)));
                 Ok(())
             }

@@ -1,14 +1,15 @@
 //! A reply that has used the request's history gives a campaign at most its frequency cap, less the campaign's entries in
 //! that history. Exactly the tokens of such replies are marked. The oracle `caps` counts all other tokens.
+//! A campaign that the history has used up gets no score.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use andante_api::v1;
 
-use super::{Found, Oracle};
+use super::{Found, Oracle, tracks};
 use crate::{
     clock::epoch_ms,
-    events::{Built, Claimed, ClientEvent, has_history},
+    events::{Built, ClientEvent, has_history},
     markers::Markers,
     workloads::campaigns::{self, ALBUM, ALBUM_CAP},
 };
@@ -69,33 +70,19 @@ impl ListedCaps {
             self.markers.hit("album-filled-its-cap");
         } else if has_album && history.is_some_and(|history| room(history, called_ms) == 0) {
             self.markers.hit("slate-capped-by-history");
+            if built.added().iter().any(|track_id| campaigns::of_track(track_id) == Some(ALBUM)) {
+                self.markers.hit("proposal-capped-by-history");
+            }
         }
         Ok(())
     }
 
-    fn scored(request: &v1::ScoreRequest, reply: &v1::ScoreResponse, called_ms: u64) -> Found {
-        if !reply.used_history {
-            return Ok(());
-        }
-        let offered = reply.offers.iter().filter(|offer| offer.campaign == ALBUM && !offer.protects).count();
-        check_room(request.history.as_ref(), called_ms, offered)
-    }
-
-    /// Only its tokens tell whether a claim has used the history. Clients list no quote twice in a claim with one.
-    fn claimed(&self, claimed: &Claimed<'_>) -> Found {
-        let history = claimed.request.history.as_ref();
-        let mut marked = BTreeMap::<&str, usize>::new();
-        for placement in claimed.results().filter_map(|(_, result)| result.placement.as_ref()) {
-            if has_history(&placement.token) {
-                *marked.entry(&placement.campaign).or_default() += 1;
+    fn scored(request: &v1::BuildSlateRequest, reply: &v1::GetScoresResponse, called_ms: u64) -> Found {
+        let Some(history) = &request.history else { return Ok(()) };
+        for (track_id, score) in tracks(&request.candidates, &request.track_ids).zip(&reply.scores) {
+            if *score > 0.0 && campaigns::of_track(track_id) == Some(ALBUM) && room(history, called_ms) == 0 {
+                return Err(format!("{track_id} has a score, but the cap of {ALBUM} has no room after {history:?}"));
             }
-        }
-        if marked.is_empty() {
-            return Ok(());
-        }
-        check_room(history, claimed.called_ms, marked.get(ALBUM).copied().unwrap_or(0))?;
-        if claimed.results().any(|(_, result)| result.status() == v1::ClaimStatus::FrequencyCap) {
-            self.markers.hit("claim-capped-by-history");
         }
         Ok(())
     }
@@ -110,7 +97,6 @@ impl Oracle for ListedCaps {
         match event {
             ClientEvent::Built(built) => self.built(built),
             ClientEvent::Scored { request, reply, called_ms, .. } => Self::scored(request, reply, *called_ms),
-            ClientEvent::Claimed(claimed) => self.claimed(claimed),
             _ => Ok(()),
         }
     }
@@ -135,7 +121,9 @@ mod tests {
         let request = &v1::BuildSlateRequest { history, ..Default::default() };
         let held_out = marks.iter().map(placement).collect();
         let reply = &v1::BuildSlateResponse { held_out, used_history: true, ..Default::default() };
-        ListedCaps::new(Arc::default()).built(&Built { node: 0, request, reply, called_ms: 0, returned_ms: 0 }).is_ok()
+        ListedCaps::new(Arc::default())
+            .built(&Built { node: 0, request, proposal: None, reply, called_ms: 0, returned_ms: 0 })
+            .is_ok()
     }
 
     #[test]

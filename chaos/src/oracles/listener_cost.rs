@@ -126,7 +126,7 @@ mod tests {
         oracle.client_event(&ClientEvent::Building { node: 0, request }).unwrap();
         for _ in 0..10 {
             oracle.client_event(&ClientEvent::Building { node: 0, request }).unwrap();
-            let built = Built { node: 0, request, reply, called_ms: 1_000, returned_ms: 1_005 };
+            let built = Built { node: 0, request, proposal: None, reply, called_ms: 1_000, returned_ms: 1_005 };
             oracle.client_event(&ClientEvent::Built(built)).unwrap();
         }
         oracle.measured(&Measured { node: 0, started_ms, at_ms: 1_010, slates, cost }).is_ok()

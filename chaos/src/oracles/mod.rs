@@ -4,7 +4,6 @@ mod backups;
 mod balancer;
 mod calls;
 mod caps;
-mod claims;
 mod credit;
 mod days;
 mod deadlines;
@@ -28,6 +27,7 @@ mod places;
 mod plays;
 mod positions;
 mod promises;
+mod proposals;
 mod raft;
 mod replies;
 mod reservations;
@@ -190,7 +190,7 @@ fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(days::Days::new(markers.clone())),
         Box::new(credit::Credit::default()),
         Box::new(opt_ins::OptIns::new(plan, markers.clone())),
-        Box::new(claims::Claims::new(plan, markers.clone())),
+        Box::new(proposals::Proposals::new(markers.clone())),
         Box::new(plays::Plays::new(markers.clone())),
         Box::new(promises::Promises::new(markers.clone())),
         Box::new(late::Late::new(markers.clone())),
@@ -222,6 +222,6 @@ fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(grace::Grace::new(plan)),
         Box::new(raft::Raft::default()),
         Box::new(situations::Situations::new(markers.clone())),
-        Box::new(linearizable::Linearizable::new(plan, markers.clone())),
+        Box::new(linearizable::Linearizable::new(markers.clone())),
     ]
 }

@@ -12,7 +12,7 @@ use super::{
 use crate::{events::ClientEvent, markers::Markers, workloads::campaigns};
 
 /// The error of adding the same numbers in another order is far below this.
-const ROUNDING: f64 = 1e-9;
+pub(super) const ROUNDING: f64 = 1e-9;
 
 pub(super) struct Positions {
     markers: Arc<Markers>,
@@ -80,6 +80,10 @@ impl Oracle for Positions {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         let ClientEvent::Built(built) = event else { return Ok(()) };
+        // The oracle `proposals` checks the replies of FinishSlate.
+        if built.proposal.is_some() {
+            return Ok(());
+        }
         self.check(built.request, built.reply)
             .map_err(|what| format!("{what}: {:?} got {:?}", built.request, built.reply))
     }

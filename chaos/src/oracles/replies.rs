@@ -1,5 +1,5 @@
-//! Invariants 3 and 5: replies are honest. A reply with a slate or with offers names each shard that could not answer.
-//! A token that is reported in time settles.
+//! Invariants 3 and 5: replies are honest. A reply with a slate or with scores names each shard that could not answer.
+//! If it names none, no track of a campaign enters the slate without a token. A token that is reported in time settles.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +7,7 @@ use std::{
 };
 
 use andante_actor::cell::LEADER_SILENCE_MS;
-use andante_api::v1::{self, MissingReason};
+use andante_api::v1::{self, ClaimStatus, MissingReason};
 use andante_cluster::ShardId;
 
 use super::{Found, Oracle, tracks};
@@ -111,11 +111,42 @@ impl Replies {
         if coverage.shards_asked == self.shards {
             return (0..self.shards).collect();
         }
-        if self.begun_ms.is_none_or(|begun_ms| called_ms < begun_ms + KNOWN_MS) {
+        if !self.knows_campaigns(called_ms) {
             return BTreeSet::new();
         }
         let campaigns = tracks.filter_map(campaigns::of_track).filter(|name| campaigns::is_permanent(name));
         campaigns.map(|name| campaigns::shard_of(name, self.shards)).collect()
+    }
+
+    /// Whether all nodes know the permanent campaigns at this time.
+    fn knows_campaigns(&self, at_ms: u64) -> bool {
+        self.begun_ms.is_some_and(|begun_ms| at_ms >= begun_ms + KNOWN_MS)
+    }
+
+    fn built(&mut self, built: &Built<'_>) -> Found {
+        let Built { request, reply, called_ms, returned_ms, .. } = *built;
+        let tracks = tracks(&request.candidates, &request.track_ids);
+        self.coverage(tracks, reply.coverage.as_ref(), called_ms, returned_ms)?;
+        for refused in &reply.refused {
+            if matches!(refused.status(), ClaimStatus::Unspecified | ClaimStatus::Placed | ClaimStatus::InvalidQuote) {
+                return Err(format!("the reason of a refusal cannot be true: {refused:?}"));
+            }
+        }
+        // A node lets a proposal add a track for free if it knows no campaign that has the track.
+        let is_complete = reply.coverage.as_ref().is_none_or(|coverage| coverage.missing.is_empty());
+        if !is_complete || !self.knows_campaigns(called_ms) {
+            return Ok(());
+        }
+        let added = built.added();
+        for v1::SlateTrack { track_id, placement, .. } in &reply.tracks {
+            let has_campaign = campaigns::of_track(track_id).is_some_and(campaigns::is_permanent);
+            if has_campaign && placement.is_none() && added.contains(&track_id.as_str()) {
+                return Err(format!(
+                    "{track_id} has a campaign, but entered without a token: {request:?} got {reply:?}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Until when a running node could answer for a shard.
@@ -160,14 +191,11 @@ impl Oracle for Replies {
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
         match *event {
-            ClientEvent::Scored { request, reply, called_ms, returned_ms, .. } => {
+            ClientEvent::Scored { request, reply, called_ms, returned_ms } => {
                 let tracks = tracks(&request.candidates, &request.track_ids);
                 self.coverage(tracks, reply.coverage.as_ref(), called_ms, returned_ms)
             }
-            ClientEvent::Built(Built { request, reply, called_ms, returned_ms, .. }) => {
-                let tracks = tracks(&request.candidates, &request.track_ids);
-                self.coverage(tracks, reply.coverage.as_ref(), called_ms, returned_ms)
-            }
+            ClientEvent::Built(ref built) => self.built(built),
             ClientEvent::Placed(ref placed) => {
                 let expiry = (placed.called_ms, placed.placement.expires_ms);
                 self.expiries.extend(placed.token().map(|token| (token, expiry)));

@@ -1,4 +1,4 @@
-//! An offer reserves nothing. Neither does a refusal in a claim or in a slate, unless its status is UNAVAILABLE.
+//! A score reserves nothing. Neither does a refusal in a slate, unless its status is UNAVAILABLE.
 //!
 //! An allowance issues its tokens in the order of their sequence numbers, so a gap among the tokens that clients have
 //! received shows a token that was issued and lost. Each lost token needs a call at that time that may have lost it.
@@ -11,12 +11,12 @@ use std::{
     sync::Arc,
 };
 
-use andante_api::v1::{self, ClaimStatus};
+use andante_api::v1::ClaimStatus;
 use andante_campaign::{book::Effect, proto};
 
 use super::{Found, Oracle, tracks};
 use crate::{
-    events::{AllowanceId, Applied, Built, Claimed, ClientEvent, QuoteId, TokenId},
+    events::{AllowanceId, Applied, Built, ClientEvent, TokenId},
     markers::Markers,
     world::World,
 };
@@ -77,28 +77,19 @@ impl Reservations {
 
     /// If a winner is refused as UNAVAILABLE, its leader may have issued a token whose answer was lost.
     fn built(&mut self, built: &Built<'_>) {
+        let span = built.called_ms..=built.returned_ms;
         let mut unavailable = BTreeSet::new();
         for refused in &built.reply.refused {
             let is_placed = built.placements().any(|placement| placement.track_id == refused.track_id);
             if refused.status() == ClaimStatus::Unavailable && !is_placed {
+                self.markers.hit("winner-unavailable");
                 unavailable.insert(&refused.track_id);
+            } else if refused.status() != ClaimStatus::Unavailable && self.is_calm(&span) {
+                self.markers.hit("winner-refused-while-calm");
             }
         }
         for track in unavailable {
-            self.may_have_lost(track, built.called_ms..=built.returned_ms);
-        }
-    }
-
-    fn claimed(&mut self, claimed: &Claimed<'_>) {
-        let span = claimed.called_ms..=claimed.returned_ms;
-        for (position, quote) in claimed.request.quotes.iter().enumerate() {
-            let Some(QuoteId { campaign, .. }) = QuoteId::read(quote) else { continue };
-            match claimed.reply.and_then(|reply| reply.results.get(position)).map(v1::ClaimResult::status) {
-                None | Some(ClaimStatus::Unavailable) => self.losses.entry(campaign).or_default().push(span.clone()),
-                Some(ClaimStatus::Placed) => {}
-                Some(_) if self.is_calm(&span) => self.markers.hit("claim-refused-while-calm"),
-                Some(_) => {}
-            }
+            self.may_have_lost(track, span.clone());
         }
     }
 
@@ -172,7 +163,6 @@ impl Oracle for Reservations {
                     self.may_have_lost(track, *called_ms..=*returned_ms);
                 }
             }
-            ClientEvent::Claimed(claimed) => self.claimed(claimed),
             ClientEvent::Placed(placed) => {
                 if let Some(token) = placed.token()
                     && let Some(issued) = self.allowances.get_mut(&token.allowance())
@@ -203,32 +193,27 @@ impl Oracle for Reservations {
 
 #[cfg(test)]
 mod tests {
-    use andante_campaign::quote::QUOTE_VERSION;
+    use andante_api::v1;
 
     use super::*;
 
-    /// Clients received the tokens 0 and 2 of an allowance at 10 and 12 seconds. One more claim for the campaign was
-    /// made at `called_ms` and got this status, or no answer.
+    /// Clients received the tokens 0 and 2 of an allowance at 10 and 12 seconds. One more slate with the campaign
+    /// was requested at `called_ms`. Its winner was refused with this status, or the call failed.
     fn verdict(called_ms: u64, status: Option<ClaimStatus>, disturbed_s: &[u64]) -> Found {
         let mut oracle = Reservations::new(Arc::default());
         oracle.disturbed_s.extend(disturbed_s);
         let tokens = BTreeMap::from([(0, 10_000..=10_010), (2, 12_000..=12_010)]);
         oracle.allowances.insert((0, 1, 1), Issued { granted_ms: 9_000, tokens });
-        let quote = [&[QUOTE_VERSION][..], &[0; 60]].concat();
-        let request = v1::ClaimRequest { quotes: vec![quote], ..Default::default() };
-        let result = status.map(|status| v1::ClaimResult { status: status.into(), ..Default::default() });
-        let reply = result.map(|result| v1::ClaimResponse { results: vec![result] });
-        let reply = reply.as_ref();
+        oracle.keys.insert("a".to_owned(), 0);
+        let request = &v1::BuildSlateRequest { track_ids: vec!["a".into()], ..Default::default() };
         let returned_ms = called_ms + 10;
-        oracle.claimed(&Claimed {
-            client: 0,
-            node: 0,
-            listener_id: "anna",
-            request: &request,
-            reply,
-            called_ms,
-            returned_ms,
-        });
+        if let Some(status) = status {
+            let refused = v1::RefusedOffer { track_id: "a".into(), status: status.into(), ..Default::default() };
+            let reply = &v1::BuildSlateResponse { refused: vec![refused], ..Default::default() };
+            oracle.built(&Built { node: 0, request, proposal: None, reply, called_ms, returned_ms });
+        } else {
+            oracle.client_event(&ClientEvent::BuildFailed { request, called_ms, returned_ms })?;
+        }
         oracle.clients_finished()
     }
 
@@ -244,26 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slate_explains_a_lost_token_only_if_it_has_failed_or_its_winner_was_unavailable() {
-        let holds = |event: &ClientEvent<'_>| {
-            let mut oracle = Reservations::new(Arc::default());
-            oracle.keys.insert("a".to_owned(), 0);
-            oracle.allowances.insert((0, 1, 1), Issued { granted_ms: 0, tokens: BTreeMap::from([(1, 10..=20)]) });
-            oracle.client_event(event).unwrap();
-            oracle.clients_finished().is_ok()
-        };
-        let request = &v1::BuildSlateRequest { track_ids: vec!["a".into()], ..Default::default() };
-        assert!(holds(&ClientEvent::BuildFailed { request, called_ms: 1, returned_ms: 5 }));
-        for (status, explains) in [(ClaimStatus::Unavailable, true), (ClaimStatus::NoBudget, false)] {
-            let refused = v1::RefusedOffer { track_id: "a".into(), status: status.into(), ..Default::default() };
-            let reply = &v1::BuildSlateResponse { refused: vec![refused], ..Default::default() };
-            let built = Built { node: 0, request, reply, called_ms: 1, returned_ms: 5 };
-            assert_eq!(holds(&ClientEvent::Built(built)), explains, "{status:?}");
-        }
-    }
-
-    #[test]
-    fn only_a_fault_or_a_claim_of_that_time_without_a_final_status_explains_a_lost_token() {
+    fn only_a_fault_or_a_slate_of_that_time_without_a_final_status_explains_a_lost_token() {
         assert_eq!(verdict(11_000, None, &[]), Ok(()));
         assert_eq!(verdict(11_000, Some(ClaimStatus::Unavailable), &[]), Ok(()));
         assert_eq!(verdict(11_000, Some(ClaimStatus::FrequencyCap), &[9]), Ok(()));

@@ -1,5 +1,5 @@
-//! A reply promotes only tracks that would not be in the slate anyway, and no more than the cluster allows. It protects
-//! only tracks of the slate. A finished slate is complete and has every placement.
+//! A reply promotes only tracks that would not be in the slate anyway, and no more than the cluster allows. A finished
+//! slate is complete and has every placement.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,13 +12,6 @@ use crate::{
     plan::Plan,
 };
 
-/// The terms of an offer or a placement.
-struct Promoted<'a> {
-    track_id: &'a String,
-    score: f64,
-    price_micros: u64,
-}
-
 pub(super) struct Slates {
     markers: Arc<Markers>,
     promoted_share: f64,
@@ -29,23 +22,6 @@ impl Slates {
         Self { markers, promoted_share: plan.settings.promoted_share }
     }
 
-    fn check_offers(&self, request: &v1::ScoreRequest, reply: &v1::ScoreResponse) -> Found {
-        let request = v1::BuildSlateRequest::like(request.clone());
-        let organic = Organic::of(&request);
-        let mut promoted = Vec::new();
-        for v1::Offer { track_id, score, price_micros, protects, quote, .. } in &reply.offers {
-            if !protects {
-                promoted.push(Promoted { track_id, score: *score, price_micros: *price_micros });
-                continue;
-            }
-            if !fits(&organic, relevance(&organic, track_id)?) || !quote.is_empty() || *price_micros > 0 {
-                return Err(format!("{track_id} is protected, but is outside the slate or can be claimed"));
-            }
-            self.markers.hit("track-protected");
-        }
-        self.check_promoted(&request, &organic, &promoted)
-    }
-
     fn check_slate(&self, built: &Built<'_>) -> Found {
         let Built { request, reply, .. } = *built;
         let length = request.slate_length as usize;
@@ -53,29 +29,17 @@ impl Slates {
         if slate.len() != length || reply.tracks.len() != length {
             return Err(format!("the slate must have {length} different tracks"));
         }
-        let mut promoted = Vec::new();
-        for v1::Placement { track_id, score, price_micros, hold_out, .. } in built.placements() {
-            if slate.contains(track_id) == *hold_out {
+        let promoted = built.placements().count();
+        if promoted as f64 > length as f64 * self.promoted_share + f64::EPSILON {
+            return Err(format!("{promoted} of {length} tracks are promoted"));
+        }
+        let organic = &Organic::of(request);
+        for &v1::Placement { ref track_id, score, price_micros, hold_out, .. } in built.placements() {
+            if slate.contains(track_id) == hold_out {
                 return Err(format!("{track_id} must be either in the slate or held out"));
             }
-            promoted.push(Promoted { track_id, score: *score, price_micros: *price_micros });
-        }
-        self.check_promoted(request, &Organic::of(request), &promoted)
-    }
-
-    fn check_promoted(
-        &self,
-        request: &v1::BuildSlateRequest,
-        organic: &Organic<'_>,
-        promoted: &[Promoted<'_>],
-    ) -> Found {
-        let length = request.slate_length;
-        if promoted.len() as f64 > f64::from(length) * self.promoted_share + f64::EPSILON {
-            return Err(format!("{} of {length} tracks are promoted", promoted.len()));
-        }
-        for &Promoted { track_id, score, price_micros } in promoted {
             let relevance = relevance(organic, track_id)?;
-            // The oracle `positions` checks which tracks may enter a ranker's own slate.
+            // The oracles `positions` and `proposals` check which tracks may enter a ranker's own slate.
             if !request.own_slate && fits(organic, relevance) {
                 return Err(format!("{track_id} is promoted, but is in the slate anyway"));
             }
@@ -109,15 +73,8 @@ impl Oracle for Slates {
     }
 
     fn client_event(&mut self, event: &ClientEvent<'_>) -> Found {
-        match event {
-            ClientEvent::Scored { request, reply, .. } => {
-                self.check_offers(request, reply).map_err(|what| format!("{what}: {request:?} got {reply:?}"))
-            }
-            ClientEvent::Built(built) => {
-                self.check_slate(built).map_err(|what| format!("{what}: {:?} got {:?}", built.request, built.reply))
-            }
-            _ => Ok(()),
-        }
+        let ClientEvent::Built(built) = event else { return Ok(()) };
+        self.check_slate(built).map_err(|what| format!("{what}: {:?} got {:?}", built.request, built.reply))
     }
 }
 
@@ -128,25 +85,23 @@ mod tests {
     #[test]
     fn only_a_track_that_its_score_moves_into_the_slate_may_be_promoted() {
         let oracle = Slates { markers: Arc::default(), promoted_share: 0.5 };
-        let request = v1::ScoreRequest {
+        let request = &v1::BuildSlateRequest {
             track_ids: ["a", "b", "c", "d"].map(String::from).into(),
             relevances: vec![1.0, 0.9, 0.8, 0.7],
             skipped_track_ids: vec!["d".into()],
             slate_length: 2,
             ..Default::default()
         };
-        let holds = |track: &str, score, protects, times| {
-            let offer = v1::Offer { track_id: track.into(), score, protects, ..Default::default() };
-            oracle
-                .check_offers(&request, &v1::ScoreResponse { offers: vec![offer; times], ..Default::default() })
-                .is_ok()
+        let holds = |track_id: &str, score, times| {
+            let tracks = ["a", "b"].map(|id| v1::SlateTrack { track_id: id.into(), ..Default::default() }).into();
+            let placement = v1::Placement { track_id: track_id.into(), score, hold_out: true, ..Default::default() };
+            let reply = &v1::BuildSlateResponse { tracks, held_out: vec![placement; times], ..Default::default() };
+            oracle.check_slate(&Built { node: 0, request, proposal: None, reply, called_ms: 0, returned_ms: 0 }).is_ok()
         };
-        assert!(holds("c", 0.2, false, 1) && holds("b", 0.0, true, 1));
-        assert!(!holds("c", 0.1, false, 1), "the score is too low");
-        assert!(!holds("b", 0.2, false, 1), "it is in the slate anyway");
-        assert!(!holds("d", 0.5, false, 1), "it was skipped");
-        assert!(!holds("c", 0.2, false, 2), "the promoted share is exceeded");
-        assert!(!holds("c", 0.0, true, 1), "it has no place to protect");
+        assert!(holds("c", 0.2, 1));
+        assert!(!holds("c", 0.1, 1), "the score is too low");
+        assert!(!holds("d", 0.5, 1), "it was skipped");
+        assert!(!holds("c", 0.2, 2), "the promoted share is exceeded");
     }
 
     #[test]
@@ -168,7 +123,9 @@ mod tests {
             } else {
                 reply.tracks[1].placement = Some(placement);
             }
-            oracle.check_slate(&Built { node: 0, request, reply: &reply, called_ms: 0, returned_ms: 0 }).is_ok()
+            oracle
+                .check_slate(&Built { node: 0, request, proposal: None, reply: &reply, called_ms: 0, returned_ms: 0 })
+                .is_ok()
         };
         assert!(holds("ac", "c", false) && holds("ab", "c", true));
         assert!(!holds("a", "c", true) && !holds("cc", "c", false), "a track is missing");

@@ -63,12 +63,7 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
 
     let mut nodes = Nodes::new(setup, machine);
     let operator = Operator::form(&mut nodes, layout).await.context("the cluster did not form")?;
-    // The client does not repeat a score whose reply lacks a shard, so the run sees every such reply.
-    let mut config = ClientConfig {
-        deadlines: Deadlines::each(setup.deadline),
-        accepts_incomplete: true,
-        ..operator.config.clone()
-    };
+    let mut config = ClientConfig { deadlines: Deadlines::each(setup.deadline), ..operator.config.clone() };
     let serve_only = setup.serve_only();
     nodes.start(serve_only)?;
     config.addresses.push(nodes.address(serve_only));
@@ -88,7 +83,7 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         () = course.upgrade_and_rebalance(&mut nodes, &probes) => {}
         () = probes.run() => {}
     }
-    load.send_histories();
+    load.use_newest_level();
     tokio::select! {
         result = course.follow_schedule(&mut nodes, kinds) => result?,
         () = probes.run() => {}

@@ -82,7 +82,7 @@ pub(super) fn failure(play: &Play) -> Option<&str> {
 fn is_excused(period: &Period, play: &Play) -> bool {
     let has_score = play.score_latency.is_some();
     period.faults.iter().any(|fault| match fault.kind {
-        // With such a clock, a node may refuse quotes and tokens as expired. Scores must still be complete.
+        // With such a clock, a node may refuse placements and tokens as expired. Scores must still be complete.
         Kind::Clock => has_score && fault.amount.abs() > SKEW_MARGIN_S,
         // Allowances and reports may wait for the disk, but scores come from memory. After the kill, an election may need
         // the slow disk, and a shard without a leader is missing in scores. The run then checks progress instead.

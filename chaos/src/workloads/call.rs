@@ -91,7 +91,7 @@ pub(super) async fn execute(client: &Client, edit: &Edit, retries: Retries) -> (
         // Of two equal calls the applied one counts. If neither was acknowledged as applied, one with an unknown
         // outcome counts.
         answers.sort_by_key(|answer| match answer.outcome {
-            Outcome::Shown(_) | Outcome::Gone | Outcome::Placed { .. } => (0, answer.at_ms),
+            Outcome::Shown(_) | Outcome::Gone => (0, answer.at_ms),
             Outcome::Unknown => (1, answer.at_ms),
             Outcome::Refused(_) => (2, answer.at_ms),
         });
@@ -126,7 +126,7 @@ fn evidence(client: u32, edit: &Edit, called: u64, answer: &Answer) -> Option<Op
     let action = match answer.outcome {
         Outcome::Shown(_) => Action::Read,
         Outcome::Refused(_) => edit.action,
-        Outcome::Gone | Outcome::Placed { .. } | Outcome::Unknown => return None,
+        Outcome::Gone | Outcome::Unknown => return None,
     };
     let campaign = edit.name.clone();
     let outcome = answer.outcome;
@@ -238,7 +238,6 @@ async fn call(client: &Client, edit: &Edit) -> Result<Option<v1::Campaign>, Stat
             let request = v1::DeleteCampaignRequest { name, etag, request_id, accepted_loss_micros: None };
             client.call(DEADLINE, &request).await?.campaign
         }
-        Action::Claim { .. } => unreachable!("owners do not claim offers"),
     };
     Ok(answer)
 }

@@ -125,7 +125,7 @@ impl<'a> Editor<'a> {
                 client.count("edits");
             }
             Outcome::Gone | Outcome::Refused(Refusal::NotFound) => known.state = None,
-            Outcome::Refused(_) | Outcome::Placed { .. } | Outcome::Unknown => {}
+            Outcome::Refused(_) | Outcome::Unknown => {}
         }
     }
 }

@@ -1,18 +1,14 @@
-//! Forged tokens and quotes, which no client ever received: made up, changed, or of another cluster.
+//! Forged tokens, which no client ever received: made up, changed, or of another cluster.
 
 use std::sync::Arc;
 
-use andante_api::v1;
-use andante_campaign::{
-    quote::{Quote, cluster_tag, expiry_s},
-    token::{Origin, TokenDetails, TokenFields, TokenKeys, campaign_key},
-};
+use andante_campaign::token::{Origin, TokenDetails, TokenFields, TokenKeys, campaign_key};
 
 use super::{
     campaigns,
     reports::{long_stream, report_once, send},
 };
-use crate::{dice::Dice, events::QuoteId, world::client::Client};
+use crate::{dice::Dice, world::client::Client};
 
 const PAUSE_MS: u64 = 1_500;
 
@@ -57,34 +53,6 @@ pub(super) async fn forge(client: Arc<Client>) {
         }
         report_once(&client, &long_stream(&token)).await;
     }
-}
-
-/// A damaged copy of an offer's quote, or an imitation that is signed with another key. The imitation names either this
-/// cluster or another one.
-pub(super) fn quote(client: &Client, offer: &v1::Offer) -> Vec<u8> {
-    let dice = &client.dice;
-    let mut quote = offer.quote.clone();
-    match (dice.within(0..=3), QuoteId::read(&quote)) {
-        (0, _) => quote.truncate(dice.below(quote.len())),
-        (1, Some(QuoteId { cluster, campaign, version })) => {
-            let imitation = Quote {
-                campaign,
-                incarnation: version.incarnation,
-                revision: version.revision as u32,
-                listener: 1,
-                surface: 1,
-                market: *b"SE",
-                arm: 0,
-                expires_s: expiry_s(client.now_ms()),
-                score: 1.0,
-                track_id: &offer.track_id,
-            };
-            let cluster = if dice.one_in(2) { cluster } else { cluster_tag(b"another cluster", 1) };
-            quote = imitation.sign(&foreign_keys(dice), cluster);
-        }
-        _ => change_one_bit(dice, &mut quote),
-    }
-    quote
 }
 
 /// A key of another cluster. It has the same id as this cluster's first key.

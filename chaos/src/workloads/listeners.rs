@@ -1,4 +1,4 @@
-//! Listening: requests for finished slates or for offers.
+//! Listening: requests for slates, which a node builds or which a ranker's model proposes.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -6,8 +6,8 @@ use andante_api::v1;
 use tonic::Code;
 
 use super::{
-    campaigns, claims, edits, outcomes,
-    scores::{POSITIONS_PER_PLACEMENT, place, score_once},
+    campaigns, edits, outcomes, proposals,
+    scores::{POSITIONS_PER_PLACEMENT, place},
 };
 use crate::{
     dice::Dice,
@@ -26,14 +26,14 @@ const THINNED: u64 = 3;
 /// then bill enough to count.
 const BILLING_EVERY_MS: u64 = 60;
 const HASTENED_MAX: u64 = 4;
-/// A slate has room for this many placements, or for the quotes of a claim if those are more.
+/// A slate has room for this many placements, unless the plan asks for more.
 const PLACEMENTS_MIN: u32 = 2;
 const SLATE_ATTEMPTS: u32 = 2;
-/// The finished slates of this surface hold out a share of the listeners.
+/// The slates of this surface hold out a share of the listeners.
 const MEASURED_SURFACE: &str = "mix";
 const HOLD_OUT_SHARE: f64 = 0.2;
 
-/// Requests slates, claims offers, and reports the outcomes of all placements.
+/// Requests slates, and reports the outcomes of all placements.
 pub(super) async fn score(client: Arc<Client>) {
     loop {
         client.pause(pause_ms(&client)).await;
@@ -72,13 +72,10 @@ async fn request_scores(client: &Arc<Client>) {
 }
 
 async fn request_from_node(client: &Arc<Client>, request: &v1::BuildSlateRequest) {
-    if !client.dice.chance(client.plan.load.offers) {
-        return build_slate(client, request).await;
-    }
-    let node = client.any_node();
-    let offers = score_once(client, node, &request.clone().into_score_request()).await.unwrap_or_default();
-    if !offers.is_empty() {
-        tokio::spawn(claims::choose(client.clone(), node, request.listener_id.clone(), offers));
+    if client.dice.chance(client.plan.load.proposals) {
+        tokio::spawn(proposals::rank(client.clone(), request.clone()));
+    } else {
+        build_slate(client, request).await;
     }
 }
 
@@ -126,7 +123,7 @@ fn request(client: &Client) -> v1::BuildSlateRequest {
         surface: surface.to_owned(),
         market: dice.pick(&["DE", "SE", "BR"]).to_string(),
         model: "slates".to_owned(),
-        slate_length: POSITIONS_PER_PLACEMENT * load.quotes_per_claim.max(PLACEMENTS_MIN),
+        slate_length: POSITIONS_PER_PLACEMENT * load.placements_per_slate.max(PLACEMENTS_MIN),
         hold_out_share: if surface == MEASURED_SURFACE { HOLD_OUT_SHARE } else { 0.0 },
         ..Default::default()
     };

@@ -1,33 +1,36 @@
-//! The calls for finished slates and for offers.
+//! The calls for finished slates and for scores.
 
 use std::time::Duration;
 
-use andante_api::v1;
+use andante_api::{reason, v1};
 use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
 
 use crate::{
     events::{Built, ClientEvent, Placed},
     world::client::Client,
 };
 
-/// The deadline of the calls for slates, offers and claims.
+/// The deadline of the calls for slates and scores.
 pub(super) const DEADLINE: Duration = Duration::from_millis(400);
 /// By default, promotion may displace a quarter of the tracks.
 pub(super) const POSITIONS_PER_PLACEMENT: u32 = 5;
 
-/// Makes one call for offers, and tells the witness about it. Returns the offers that can be claimed.
+/// Makes one call for the scores of a request with an own slate, and tells the witness about it.
 pub(super) async fn score_once(
     client: &Client,
     node: usize,
-    request: &v1::ScoreRequest,
-) -> Result<Vec<v1::Offer>, Status> {
+    request: &v1::BuildSlateRequest,
+) -> Result<v1::GetScoresResponse, Status> {
     let called_ms = client.true_ms();
-    let answer = client.call_node(node, DEADLINE, request).await;
-    let reply = answer.inspect_err(|status| note_if_unanswered(client, node, called_ms, status))?;
+    let asked = v1::GetScoresRequest { slate: Some(request.clone()), explain: false };
+    let answer = client.call_node(node, DEADLINE, &asked).await;
     let returned_ms = client.true_ms();
-    client.witness.client_event(&ClientEvent::Scored { node, request, reply: &reply, called_ms, returned_ms });
-    // A protection has no quote, so it cannot be claimed.
-    Ok(reply.offers.into_iter().filter(|offer| !offer.protects).collect())
+    match &answer {
+        Ok(reply) => client.witness.client_event(&ClientEvent::Scored { request, reply, called_ms, returned_ms }),
+        Err(status) => note_failure(client, node, called_ms, status),
+    }
+    answer
 }
 
 /// A new listener's request for a slate that these tracks just miss. All of them can be promoted within the default limits.
@@ -52,37 +55,70 @@ pub(super) async fn place(client: &Client, request: &v1::BuildSlateRequest) -> R
     Ok(reply.placements().chain(&reply.held_out).cloned().collect())
 }
 
-/// Makes one call for a finished slate, and tells the witness about it and its placements.
+/// Makes one call of BuildSlate, and tells the witness about it and its placements.
 pub(super) async fn build_once(
     client: &Client,
     node: usize,
     request: &v1::BuildSlateRequest,
 ) -> Result<v1::BuildSlateResponse, Status> {
+    witnessed(client, node, request, None, client.call_node(node, DEADLINE, request)).await
+}
+
+/// Does the same for FinishSlate.
+pub(super) async fn finish_once(
+    client: &Client,
+    node: usize,
+    request: &v1::FinishSlateRequest,
+) -> Result<v1::BuildSlateResponse, Status> {
+    let slate = request.slate.as_ref().expect("a proposal has its own slate");
+    let answer = async { Ok(client.call_node(node, DEADLINE, request).await?.slate.unwrap_or_default()) };
+    witnessed(client, node, slate, Some(&request.proposal), answer).await
+}
+
+async fn witnessed(
+    client: &Client,
+    node: usize,
+    request: &v1::BuildSlateRequest,
+    proposal: Option<&[u32]>,
+    answer: impl Future<Output = Result<v1::BuildSlateResponse, Status>>,
+) -> Result<v1::BuildSlateResponse, Status> {
     let call = client.next_call();
     let called_ms = client.true_ms();
     client.witness.client_event(&ClientEvent::Building { node, request });
-    let answer = client.call_node(node, DEADLINE, request).await;
+    let answer = answer.await;
     let returned_ms = client.true_ms();
     match &answer {
         Ok(reply) => {
-            let built = Built { node, request, reply, called_ms, returned_ms };
+            let built = Built { node, request, proposal, reply, called_ms, returned_ms };
             client.witness.client_event(&ClientEvent::Built(built));
             let listener_id = &*request.listener_id;
             for placement in built.placements() {
-                let placed = Placed { listener_id, call, placement, has_own_hold: false, called_ms, returned_ms };
+                if node >= client.plan.nodes as usize {
+                    client.witness.markers.hit("serve-only-node-placed");
+                }
+                let placed = Placed { listener_id, call, placement, called_ms, returned_ms };
                 client.witness.client_event(&ClientEvent::Placed(placed));
             }
         }
         Err(status) => {
             client.witness.client_event(&ClientEvent::BuildFailed { request, called_ms, returned_ms });
-            note_if_unanswered(client, node, called_ms, status);
+            note_failure(client, node, called_ms, status);
         }
     }
     answer
 }
 
-/// Tells the witness if a call has just failed because the node did not answer by the [`DEADLINE`].
-pub(super) fn note_if_unanswered(client: &Client, node: usize, called_ms: u64, status: &Status) {
+/// Tells the witness if a call has just failed because the node did not answer by the [`DEADLINE`], or because its feature
+/// level is too low.
+fn note_failure(client: &Client, node: usize, called_ms: u64, status: &Status) {
+    if status.get_details_error_info().is_some_and(|info| info.reason == reason::UNSUPPORTED) {
+        if client.plan.upgrade.is_some() {
+            client.witness.markers.hit("scores-refused-before-upgrade");
+        } else {
+            let what = format!("node-{} has always had the newest level, but answered {status:?}", node + 1);
+            client.judge("upgrades", Err(what));
+        }
+    }
     let returned_ms = client.true_ms();
     // A node that stops cancels calls, too, but at once.
     let has_waited = u128::from(returned_ms - called_ms) >= DEADLINE.as_millis() / 2;

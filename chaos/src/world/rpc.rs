@@ -48,7 +48,6 @@ rpcs! {
     BuildSlate(BuildSlateRequest) -> BuildSlateResponse;
     ChangeSelection(ChangeSelectionRequest) -> ChangeSelectionResponse;
     CheckImport(CheckImportRequest) -> CheckImportResponse;
-    Claim(ClaimRequest) -> ClaimResponse;
     ConfirmClock(ConfirmClockRequest) -> ConfirmClockResponse;
     CreateCampaign(CreateCampaignRequest) -> CreateCampaignResponse;
     CreateFeedReader(CreateFeedReaderRequest) -> CreateFeedReaderResponse;
@@ -62,6 +61,7 @@ rpcs! {
     ExportOptIns(ExportOptInsRequest) -> ExportOptInsResponse;
     FinalizeUpgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse;
     FinishRestore(FinishRestoreRequest) -> FinishRestoreResponse;
+    FinishSlate(FinishSlateRequest) -> FinishSlateResponse;
     GetCampaign(GetCampaignRequest) -> GetCampaignResponse;
     GetClusterSettings(GetClusterSettingsRequest) -> GetClusterSettingsResponse;
     GetClusterStatus(GetClusterStatusRequest) -> GetClusterStatusResponse;
@@ -69,6 +69,7 @@ rpcs! {
     GetOperation(GetOperationRequest) -> GetOperationResponse;
     GetOwner(GetOwnerRequest) -> GetOwnerResponse;
     GetReport(GetReportRequest) -> GetReportResponse;
+    GetScores(GetScoresRequest) -> GetScoresResponse;
     GetSelection(GetSelectionRequest) -> GetSelectionResponse;
     GetServerInfo(GetServerInfoRequest) -> GetServerInfoResponse;
     GetTracks(GetTracksRequest) -> GetTracksResponse;
@@ -96,7 +97,6 @@ rpcs! {
     Reverse(ReverseRequest) -> ReverseResponse;
     RevokeToken(RevokeTokenRequest) -> RevokeTokenResponse;
     RotateTokenKeys(RotateTokenKeysRequest) -> RotateTokenKeysResponse;
-    Score(ScoreRequest) -> ScoreResponse;
     SetFeedLimit(SetFeedLimitRequest) -> SetFeedLimitResponse;
     SetSuspension(SetSuspensionRequest) -> SetSuspensionResponse;
     SetTerms(SetTermsRequest) -> SetTermsResponse;

@@ -97,25 +97,6 @@ fn reads() {
 }
 
 #[test]
-fn claims() {
-    let claim = |revision| Action::Claim { version: Version { incarnation: 1, revision } };
-    let placed = |price_micros| Outcome::Placed { price_micros };
-    let updated = at(5, 6, update(20), active(1, 2, 20));
-    let paused = at(5, 6, PAUSE, in_state(1, 2, 10, State::Paused));
-    assert_good("placed before an edit", &[at(3, 4, claim(1), placed(1)), updated]);
-    assert_good("placed during an edit", &[updated, at(4, 8, claim(1), placed(1))]);
-    assert_good("refused after an edit", &[updated, at(7, 8, claim(1), Outcome::Refused(Refusal::Other))]);
-    assert_good("an offer of an edit without an answer", &[since(3, update(20)), at(7, 8, claim(2), placed(1))]);
-    assert_bad("placed after an edit", &[updated, at(7, 8, claim(1), placed(1))]);
-    assert_bad("placed after a pause", &[paused, at(7, 8, claim(1), placed(1))]);
-    assert_bad("placed for the paused version", &[paused, at(7, 8, claim(2), placed(1))]);
-    assert_bad("placed after a deletion", &[at(5, 6, DELETE, Outcome::Gone), at(7, 8, claim(1), placed(1))]);
-    assert_bad("placed at another price", &[at(3, 4, claim(1), placed(2))]);
-    assert_bad("an offer from the future", &[at(3, 4, claim(2), placed(1)), updated]);
-    assert_bad("a read that is answered with a token", &[at(3, 4, READ, placed(1))]);
-}
-
-#[test]
 fn updates() {
     assert_good(
         "one after the other",

@@ -25,10 +25,6 @@ impl Book {
         let (expected, to) = match action {
             Action::Create { .. } => return Outcome::Refused(Refusal::AlreadyExists),
             Action::Read => return Outcome::Shown(*campaign),
-            Action::Claim { version } if version == campaign.version && campaign.state == State::Active => {
-                return Outcome::Placed { price_micros: campaign.price_micros };
-            }
-            Action::Claim { .. } => return Outcome::Refused(Refusal::Other),
             Action::Update { expected, .. } => (expected, campaign.state),
             Action::Pause { expected } => (expected, State::Paused),
             Action::Resume { expected } => (expected, State::Active),

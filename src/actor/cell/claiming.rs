@@ -7,7 +7,6 @@ use std::sync::{
 
 use andante_api::v1::ClaimStatus;
 use andante_campaign::{book::CampaignState, controller::schedule::Moment, explain::LostReason};
-use andante_machine::mutant;
 
 use super::{Cell, CellSettings, HolderState, ScoreQuery, TakeRefused, Taken};
 
@@ -191,7 +190,7 @@ fn check_quote(settings: &CellSettings, now_ms: u64, revision: u32) -> Result<()
         Err(ClaimRefused::NotYet)
     } else if !settings.active || now_ms >= settings.end_ms {
         Err(ClaimRefused::Final(ClaimStatus::NotRunning))
-    } else if edits > 0 && !mutant!(EditIgnoredByClaim) {
+    } else if edits > 0 {
         Err(ClaimRefused::Final(ClaimStatus::CampaignChanged))
     } else {
         Ok(())

@@ -7,7 +7,13 @@ mod played;
 mod ranker;
 mod returning;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use andante_client::{CancellationToken, Client, ClientConfig};
 use andante_tools::verify::{
@@ -48,6 +54,8 @@ pub(super) struct Load {
     capped: CappedListener,
     /// The opt-in's plays during the set-up.
     early_opt_in_plays: u64,
+    /// Whether the first worker makes proposals.
+    proposes: AtomicBool,
     played: Mutex<Played>,
     plays: Mutex<Vec<Play>>,
     serve_only_plays: Mutex<Vec<Play>>,
@@ -72,6 +80,7 @@ impl Load {
             label,
             ranker,
             capped,
+            proposes: AtomicBool::new(false),
             played: Mutex::default(),
             plays: Mutex::default(),
             serve_only_plays: Mutex::default(),
@@ -91,8 +100,9 @@ impl Load {
         Ok(load)
     }
 
-    /// Adds the listeners who return with a history. Every node must be able to use one.
-    pub(super) fn send_histories(self: &Arc<Self>) {
+    /// Adds proposals, and the listeners who return with a history. Every node must support both.
+    pub(super) fn use_newest_level(self: &Arc<Self>) {
+        self.proposes.store(true, Ordering::Relaxed);
         self.tasks.lock().spawn(self.clone().return_with_histories());
     }
 
@@ -144,9 +154,10 @@ impl Load {
     }
 
     async fn work(self: Arc<Self>, worker: usize) {
-        let call = if worker == 0 { Call::Offers } else { Call::Slate };
         let mut turn = worker;
         while self.goes_on_after(WORKER_PAUSE).await {
+            let proposes = worker == 0 && self.proposes.load(Ordering::Relaxed);
+            let call = if proposes { Call::Proposal } else { Call::Slate };
             let play = self.play_ample(&self.client, turn, call).await;
             self.plays.lock().push(play);
             turn += WORKERS;
@@ -170,8 +181,11 @@ impl Load {
         let paid = (turn..turn + 3).map(|campaign| workload::name(campaign % AMPLE.end));
         let request = self.ranker.request(paid.chain([OPT_IN_TRACK.into()]));
         let play = self.ranker.play(client, &request, call).await;
-        if call == Call::Slate && play.billed > 0 {
-            self.played.lock().slates += 1;
+        if play.billed > 0 {
+            match call {
+                Call::Slate => self.played.lock().slates += 1,
+                Call::Proposal => self.played.lock().proposals += 1,
+            }
         }
         play
     }

@@ -11,6 +11,8 @@ pub struct Played {
     pub slates: u64,
     /// Of these, the slates that were sent only to the serve-only node.
     pub serve_only_slates: u64,
+    /// The proposals that had a billing.
+    pub proposals: u64,
     /// The plays of the opted-in track.
     pub opt_in_plays: u64,
     /// The slates for a listener who had reached the frequency caps.
@@ -24,10 +26,11 @@ pub struct Played {
 }
 
 impl Played {
-    fn counts(&self) -> [(u64, &'static str); 7] {
+    fn counts(&self) -> [(u64, &'static str); 8] {
         [
             (self.slates, "promoted slates"),
             (self.serve_only_slates, "slates on the serve-only node"),
+            (self.proposals, "promoted proposals"),
             (self.opt_in_plays, "opt-in plays"),
             (self.capped_slates, "capped slates"),
             (self.history_slates, "slates capped by a history"),
@@ -60,6 +63,7 @@ mod tests {
         let all = Played {
             slates: 1,
             serve_only_slates: 1,
+            proposals: 1,
             opt_in_plays: 1,
             capped_slates: 1,
             history_slates: 1,

@@ -4,10 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use andante_api::v1;
 use andante_client::{Client, HoldOut, RankRequest};
-use andante_tools::verify::{
-    Billings,
-    workload::{self, Play},
-};
+use andante_tools::verify::{Billings, workload::Play};
 use tokio::time::Instant;
 
 /// A request has at most four tracks to promote. They displace a fifth of the slate and cost listeners 0.02 %. That is
@@ -20,8 +17,8 @@ const PROMOTED_RELEVANCE: f64 = 0.999;
 pub(super) enum Call {
     /// The recommended call. The verdict counts its whole time as that of a score.
     Slate,
-    /// A score with a slate length, and then a claim. This shows the coverage, the offers and the claim's results.
-    Offers,
+    /// GetScores and FinishSlate. Their replies show the coverage and the refusals.
+    Proposal,
 }
 
 pub(super) struct Ranker {
@@ -39,10 +36,7 @@ impl Ranker {
         let listener = format!("listener-{}", self.listeners.fetch_add(1, Ordering::Relaxed));
         let organic = (0..SLATE_LENGTH).map(|track| (format!("organic-{track}"), 1.0));
         let promoted = tracks.into_iter().map(|track| (track, PROMOTED_RELEVANCE));
-        RankRequest {
-            slate_length: SLATE_LENGTH as u32,
-            ..RankRequest::new(listener, "radio", "DE", organic.chain(promoted))
-        }
+        RankRequest::new(listener, "radio", "DE", organic.chain(promoted))
     }
 
     /// Plays one slate. The caller must not cancel the call.
@@ -56,11 +50,11 @@ impl Ranker {
                     play.score_latency = Some(begun.elapsed());
                     placements
                 }
-                Call::Offers => {
-                    let request = v1::ScoreRequest::from(request);
-                    let reply = workload::score(client, request.clone()).await?;
+                Call::Proposal => {
+                    let request = v1::BuildSlateRequest { own_slate: true, ..message(request) };
+                    let scored = scores(client, &request).await?;
                     play.score_latency = Some(begun.elapsed());
-                    self.billings.claim(client, &request, reply, SLATE_LENGTH).await?
+                    self.finish(client, &request, &scored).await?
                 }
             };
             // The opt-in's placement must not hide that the paid campaigns got none.
@@ -70,6 +64,52 @@ impl Ranker {
         play.failure = result.await.err();
         play.ended = Instant::now();
         play
+    }
+
+    /// Proposes every track that has a score instead of one of the slate's last tracks, and returns the placements.
+    async fn finish(
+        &self,
+        client: &Client,
+        request: &v1::BuildSlateRequest,
+        scored: &v1::GetScoresResponse,
+    ) -> Result<Vec<v1::Placement>, String> {
+        let mut proposal = Vec::new();
+        for (position, score) in (0..).zip(&scored.scores) {
+            if *score > 0.0 {
+                proposal.push(position);
+            }
+        }
+        proposal.extend(0..request.slate_length);
+        proposal.truncate(SLATE_LENGTH);
+        let finish = v1::FinishSlateRequest { slate: Some(request.clone()), proposal, seed: scored.seed };
+        let finished = client.finish_slate(&finish).await.map_err(|error| format!("proposal: {error}"))?;
+        let reply = finished.slate.unwrap_or_default();
+        self.billings.check_slate(request, &reply);
+        Ok(reply.placements().cloned().collect())
+    }
+}
+
+/// The message for one of the ranker's requests.
+pub(super) fn message(request: &RankRequest) -> v1::BuildSlateRequest {
+    let (track_ids, relevances) = request.candidates.iter().cloned().unzip();
+    v1::BuildSlateRequest {
+        listener_id: request.listener_id.clone(),
+        surface: request.surface.clone(),
+        market: request.market.clone(),
+        slate_length: SLATE_LENGTH as u32,
+        track_ids,
+        relevances,
+        ..Default::default()
+    }
+}
+
+/// The scores of all shards.
+async fn scores(client: &Client, request: &v1::BuildSlateRequest) -> Result<v1::GetScoresResponse, String> {
+    let request = v1::GetScoresRequest { slate: Some(request.clone()), explain: false };
+    let reply = client.get_scores(&request).await.map_err(|error| format!("score: {error}"))?;
+    match &reply.coverage {
+        Some(coverage) if coverage.missing.is_empty() => Ok(reply),
+        coverage => Err(format!("score: the reply lacks shards: {coverage:?}")),
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::{
     label::{AMPLE, FREQUENCY_CAP},
-    ranker::Ranker,
+    ranker::{self, Ranker},
 };
 use crate::real::patience::{until, within};
 
@@ -38,7 +38,7 @@ impl Listener {
         let request = v1::BuildSlateRequest {
             surface: surface.to_owned(),
             history: has_history.then(v1::PromotionHistory::default),
-            ..v1::BuildSlateRequest::like(v1::ScoreRequest::from(&request))
+            ..ranker::message(&request)
         };
         Self { request, placements: 0, cost: 0.0 }
     }

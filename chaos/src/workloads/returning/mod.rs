@@ -12,12 +12,12 @@ use self::listener::Listener;
 pub use self::request::COST_MAX;
 use super::{
     campaigns::{self, ALBUM, RUNNER_UP},
-    claims, reports,
+    proposals, reports,
     scores::{self, DEADLINE},
 };
 use crate::{
     dice::Dice,
-    events::{ClientEvent, Compared},
+    events::{ClientEvent, Compared, RETURNING_SURFACE},
     world::client::{Client, Stage},
 };
 
@@ -75,7 +75,7 @@ impl Ranker<'_> {
         let node = *self.dice.pick(&self.client.nodes);
         let request = request::draw(self.dice, listener);
         match self.dice.within(0..=6) {
-            0 => self.claim_offers(listener, node, request).await,
+            0 => self.propose(listener, node, request).await,
             1..=3 => self.compare(listener, node, request).await,
             _ => drop(self.build(listener, node, request).await),
         }
@@ -114,19 +114,19 @@ impl Ranker<'_> {
         }
     }
 
-    /// Claims all offers twice. The second claim finds the placements of the first one in the history.
-    async fn claim_offers(&self, listener: &mut Listener, node: usize, request: v1::BuildSlateRequest) {
-        let request = request::for_offers(request);
-        let offers = scores::score_once(self.client, node, &request).await.unwrap_or_default();
-        let quotes: Vec<_> = offers.into_iter().map(|offer| offer.quote).collect();
-        if quotes.is_empty() {
-            return;
-        }
+    /// Sends one proposal twice. The second call finds the placements of the first one in the history.
+    async fn propose(&self, listener: &mut Listener, node: usize, request: v1::BuildSlateRequest) {
+        let mut request = proposals::with_own_slate(self.dice, request);
+        // The oracle `listener-cost` cannot tell what the hold-outs of a proposal would have cost.
+        request.surface = format!("{RETURNING_SURFACE}-proposals");
+        let Ok(scored) = scores::score_once(self.client, node, &request).await else { return };
+        let mut finish = proposals::propose(self.dice, &request, &scored);
         for _ in 0..2 {
-            let claim = v1::ClaimRequest { quotes: quotes.clone(), history: listener.history(), ..Default::default() };
+            finish.slate = Some(v1::BuildSlateRequest { history: listener.history(), ..request.clone() });
             let node = *self.dice.pick(&self.client.nodes);
-            let placements = claims::claim_once(self.client, node, &listener.id, &claim).await;
-            self.play(listener, placements.iter().flatten());
+            if let Ok(reply) = scores::finish_once(self.client, node, &finish).await {
+                self.play(listener, reply.placements().chain(&reply.held_out));
+            }
         }
     }
 

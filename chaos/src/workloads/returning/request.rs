@@ -74,11 +74,6 @@ fn make_own(dice: &Dice, request: &mut v1::BuildSlateRequest) {
     request.candidates.push(candidate(campaigns::track(RUNNER_UP, 1), STRONG));
 }
 
-/// The request for offers with the same candidates. It has another surface, because a node can only estimate their cost.
-pub(super) fn for_offers(request: v1::BuildSlateRequest) -> v1::ScoreRequest {
-    v1::ScoreRequest { surface: format!("{RETURNING_SURFACE}-scores"), ..request.into_score_request() }
-}
-
 fn candidate(track_id: String, relevance: f64) -> v1::Candidate {
     v1::Candidate { track_id, relevance }
 }
