@@ -64,7 +64,7 @@ pub(crate) struct Args {
     #[arg(long = "pinned", value_name = "TRACK,...", value_delimiter = ',', requires = "own")]
     pinned_track_ids: Vec<String>,
     /// Show each candidate's score instead of a slate. A score of 0.25 asks your model to treat the track as 25 % more
-    /// relevant. This changes nothing in the cluster.
+    /// relevant. A protected track must stay if your own slate has it. This changes nothing in the cluster.
     #[arg(long)]
     scores: bool,
     /// Also show what each campaign decides about its tracks, and why. It implies --scores.
