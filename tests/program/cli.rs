@@ -214,8 +214,8 @@ fn scores_are_shown_and_the_plays_of_a_proposal_are_billed() {
         until("a placement", || {
             let (code, finished, error) = run(&format!("{score} --proposal t,a,b,c,d --json{more}"));
             assert_eq!(code, 0, "{finished} {error}");
-            let slate = &finished["slate"];
-            [&slate["tracks"][0]["placement"], &slate["held_out"][0]]
+
+            [&finished["tracks"][0]["placement"], &finished["held_out"][0]]
                 .into_iter()
                 .find(|found| found.is_object())
                 .cloned()

@@ -77,7 +77,9 @@ impl Router {
             Kind::Proposal { tracks, .. } => {
                 scoring.kind = Kind::Slate;
                 scoring.collect_bids(is_local);
-                scoring.turn_to_proposal(tracks);
+                // Another node may have given the scores, and a track may have been blocked since.
+                let lacks_campaigns = self.topology.catalog.stale_shards().iter().next().is_some();
+                scoring.turn_to_proposal(tracks, |track| lacks_campaigns || self.blocked.hashes().contains(&track));
                 scoring.kind = asked.kind;
             }
         }

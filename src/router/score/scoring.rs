@@ -193,14 +193,17 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         concluded
     }
 
-    /// Lets the cells count the bids so far, and prepares the auction for the tracks that a proposal adds.
-    pub(super) fn turn_to_proposal(&mut self, tracks: &[u32]) {
+    /// Lets the cells count the bids so far, and prepares the auction for the tracks that a proposal adds. `may_have_had_score`
+    /// names the further tracks that may owe their place to a campaign, although the request has found none.
+    pub(super) fn turn_to_proposal(&mut self, tracks: &[u32], may_have_had_score: impl Fn(u64) -> bool) {
         let by_relevance = std::mem::take(&mut self.auction);
         let cells = |position: u32| self.entries(position as usize);
         self.auction = self.with_auction_request(|request| by_relevance.expect(request, cells));
         self.refusals.clear();
         let tracks = tracks.iter().map(|position| self.candidates.first_mention(*position)).collect();
-        let has_campaign = |position: u32| self.lists[position as usize].is_some();
+        let has_campaign = |position: u32| {
+            self.lists[position as usize].is_some() || may_have_had_score(self.candidates.tracks[position as usize])
+        };
         self.organic.propose(tracks, &self.candidates.relevances, has_campaign);
     }
 }
