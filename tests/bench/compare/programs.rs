@@ -5,7 +5,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use andante_api::v1::{
-    BuildSlateRequest, BuildSlateResponse, FinishSlateResponse, GetScoresRequest, GetScoresResponse,
+    BuildSlateRequest, BuildSlateResponse, CampaignSpec, FinishSlateResponse, GetScoresRequest, GetScoresResponse,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
@@ -134,7 +134,10 @@ impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
         let node = turns::node(program);
         let end_ms = SystemClock::default().now_ms() + HOUR_MS;
-        let Scored { mut channels, pids, .. } = Scored::with_specs(&node, mix.specs(end_ms)).await?;
+        // The default limits would leave few placements, because the same listeners return again and again.
+        node.command(0, &["cluster", "settings", "--set=listener_cost_limit=0"]);
+        let specs = mix.specs(end_ms).into_iter().map(|spec| CampaignSpec { frequency_cap: Some(0), ..spec });
+        let Scored { mut channels, pids, .. } = Scored::with_specs(&node, specs.collect()).await?;
         // The requests repeat. Each campaign is a candidate in about twenty of them.
         let requests = (0..mix.campaigns as u64).map(|number| Prepared::new(mix.flow, &mix.request(number))).collect();
         let caller = Arc::new(Caller { channel: channels.swap_remove(0), flow: mix.flow, requests });

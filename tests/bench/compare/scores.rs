@@ -63,6 +63,8 @@ pub(crate) fn start_cluster(nodes: usize) -> Cluster {
     let cluster =
         Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16).with_args(&["--set", &share]));
     cluster.until_healthy();
+    // The default limit would leave fewer placements than the other servers make.
+    cluster.command(0, &["cluster", "settings", "--set=listener_cost_limit=0"]);
     cluster
 }
 
