@@ -63,8 +63,7 @@ async fn slate_allocations(node: &Node, mix: &Mix, now_ms: u64) -> u64 {
         times_ms: vec![now_ms; 30],
         keeps_measured: true,
     };
-    let request =
-        |number| BuildSlateRequest { history: Some(history.clone()), ..BuildSlateRequest::like(mix.request(number)) };
+    let request = |number| BuildSlateRequest { history: Some(history.clone()), ..mix.request(number) };
     let messages: Vec<Bytes> = (0..SLATES).map(|number| request(number).encode_to_vec().into()).collect();
     let before = HeapStats::get().total_blocks;
     for message in messages {
@@ -108,7 +107,7 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
 
     // Each of them is a candidate some twenty times.
     for number in 0..CAMPAIGNS as u64 {
-        slates::build(&node, &BuildSlateRequest::like(mix.request(number))).await;
+        slates::build(&node, &mix.request(number)).await;
     }
     until("every campaign has an actor", || metric(&node, "andante_running_actors") == CAMPAIGNS as u64).await;
     let granted = "andante_allowance_grants_total{status=\"granted\"}";
@@ -119,7 +118,7 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
     let before = HeapStats::get().total_blocks;
     let requests = 2 * CAMPAIGNS as u64;
     for number in 0..requests {
-        slates::build(&node, &BuildSlateRequest::like(mix.request(number))).await;
+        slates::build(&node, &mix.request(number)).await;
     }
     let allocations = (HeapStats::get().total_blocks - before) / requests;
     assert!(allocations <= ALLOCATIONS_MAX, "{allocations} allocations for each request");

@@ -58,7 +58,7 @@ impl Mode {
     /// The setup of a cluster whose nodes expect the deadlines of this mode. A node refuses scores as overloaded when
     /// its queue takes half of the expected deadline.
     pub(crate) fn setup(&self, nodes: usize) -> Setup {
-        let deadline = format!("settings.score_deadline_ms={}", self.deadlines.score.as_millis());
+        let deadline = format!("settings.score_deadline_ms={}", self.deadlines.slate.as_millis());
         Setup::new(&self.program, nodes, self.shards).with_args(&["--set", &deadline])
     }
 

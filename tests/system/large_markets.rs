@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 /// A market with budgets of all sizes: large enough to tell, and done in seconds.
 fn market(options: Options) -> Report {
     let options = Options { all_sizes: true, slate_length: 30, ..options };
-    let report = run(&Options { campaigns: 100, requests: 20_000, optimum_slates: 0, ..options }).unwrap();
+    let report = run(&Options { campaigns: 100, requests: 60_000, optimum_slates: 0, ..options }).unwrap();
     assert_eq!(report.overspend_micros, 0);
     report
 }

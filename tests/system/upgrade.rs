@@ -145,7 +145,10 @@ impl Ranker {
 
     /// Gets the scores from one node, and has another finish a proposal that follows them.
     fn proposed_token(&self, scoring: usize, finishing: usize) -> Result<Option<Vec<u8>>, CallError> {
-        let slate = v1::BuildSlateRequest { own_slate: true, ..workload::request([Self::CAMPAIGN]) };
+        let mut slate = v1::BuildSlateRequest { own_slate: true, ..workload::request([Self::CAMPAIGN]) };
+        // The campaign's track moves behind the own slate.
+        slate.track_ids.rotate_left(1);
+        slate.relevances.rotate_left(1);
         let proposal = (1..=slate.slate_length).collect();
         let request = v1::GetScoresRequest { slate: Some(slate), explain: false };
         let seed = self.runtime.block_on(self.clients[scoring].get_scores(&request))?.seed;

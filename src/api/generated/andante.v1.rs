@@ -5796,7 +5796,7 @@ pub struct GetClusterStatusResponse {
     /// When the status was collected, in UTC milliseconds.
     #[prost(uint64, tag = "12")]
     pub collected_ms: u64,
-    /// The listener cost of each surface that has had requests with `slate_length` or `cutoff` in the last minutes.
+    /// The listener cost of each surface that has had requests in the last minutes.
     #[prost(message, repeated, tag = "13")]
     pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
     /// What the loss of each zone would stop, in the order of the zones' names. Empty if the nodes have no zones.
@@ -6184,8 +6184,7 @@ pub struct ClusterSettings {
     #[prost(uint64, tag = "8")]
     pub late_window_ms: u64,
     /// The highest listener cost of each surface, above 0 and at most 1, or 0 for no limit. Listener cost is the share of a
-    /// slate's summed relevance that promotion gives up, averaged over slates. The limit applies to requests with
-    /// `slate_length` or `cutoff`. A new cluster has 0.01.
+    /// slate's summed relevance that promotion gives up, averaged over slates. A new cluster has 0.01.
     #[prost(double, tag = "9")]
     pub listener_cost_limit: f64,
     /// Limits for up to 1,024 surfaces, which replace `listener_cost_limit` there. Each is above 0 and at most 1.
@@ -8565,6 +8564,11 @@ pub mod backup_service_server {
     }
 }
 /// A listener, their candidate tracks and the length of their slate.
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BuildSlateRequest {
     /// An optional id of up to 64 bytes. It appears in traces and in the decision log.
@@ -8750,6 +8754,7 @@ pub struct GetScoresRequest {
     pub explain: bool,
 }
 /// The response of GetScores.
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetScoresResponse {
     /// The score of each candidate, in the order of the request. It is 0 if no campaign would promote the track. A score of
@@ -8766,6 +8771,7 @@ pub struct GetScoresResponse {
     pub seed: u64,
     /// Whether all relevant shards contributed to this response.
     #[prost(message, optional, tag = "4")]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "crate::json::message"))]
     pub coverage: ::core::option::Option<Coverage>,
     /// With `explain`, the decisions of all campaigns that contain one of the candidates, in the order of the candidates.
     #[prost(message, repeated, tag = "5")]

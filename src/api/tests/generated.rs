@@ -197,14 +197,10 @@ const PRINTED: &[&str] = &[
     "Track",
     // Scores.
     "CampaignDecision",
-    "CandidateScore",
-    "ClaimResponse",
-    "ClaimResult",
     "Coverage",
     "MissingShard",
-    "Offer",
     "Placement",
-    "ScoreResponse",
+    "GetScoresResponse",
     // The feed, reversals and lift.
     "CreateFeedReaderResponse",
     "FeedCursor",
@@ -258,12 +254,11 @@ const PRINTED: &[&str] = &[
 
 /// Messages that can be read from JSON, with what holds for them as a whole.
 const READ: &[(&str, &str)] = &[
+    ("BuildSlateRequest", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
     ("CampaignSpec", "derive(serde::Serialize, serde::Deserialize), serde(default, deny_unknown_fields)"),
     ("Candidate", "derive(serde::Deserialize), serde(deny_unknown_fields)"),
-    ("OfferUsage", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
     ("OutcomeEvent", "derive(serde::Deserialize), serde(deny_unknown_fields)"),
     ("PromotionHistory", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
-    ("ScoreRequest", "derive(serde::Deserialize), serde(default, deny_unknown_fields)"),
 ];
 
 /// Enums with the case of their names in JSON.
@@ -300,7 +295,6 @@ const ENUM_FIELDS: &[(&str, &str)] = &[
     ("Campaign.state", "CampaignState"),
     ("CampaignDecision.reason", "DecisionReason"),
     ("CampaignSpec.billable", "BillableKind"),
-    ("ClaimResult.status", "ClaimStatus"),
     ("ClusterEvent.kind", "ClusterEventKind"),
     ("DeliveryCheck.condition", "DeliveryCondition"),
     ("DeliveryCheck.result", "CheckResult"),
@@ -336,10 +330,9 @@ const FIELDS: &[(&str, &str)] = &[
     ("ImportCampaignsResponse.warnings", "skip"),
     ("ReportRow.figures", r#"flatten, serialize_with = "crate::json::message""#),
     ("ReportSummary.total", r#"serialize_with = "crate::json::message""#),
-    ("ScoreResponse.coverage", r#"serialize_with = "crate::json::message""#),
+    ("GetScoresResponse.coverage", r#"serialize_with = "crate::json::message""#),
     ("Placement.token", r#"serialize_with = "crate::json::token::serialize""#),
     ("OutcomeEvent.token", r#"deserialize_with = "crate::json::token::deserialize""#),
-    ("Offer.quote", r#"serialize_with = "crate::json::token::serialize""#),
     ("OwnerTerms.billable", r#"skip_serializing_if = "crate::json::is_unspecified""#),
     ("ExplainCampaignResponse.actor", r#"skip_serializing_if = "Option::is_none""#),
     ("ListOwnersResponse.usages", r#"skip_serializing_if = "std::collections::BTreeMap::is_empty""#),

@@ -10,7 +10,7 @@ use andante_files::value;
 use andante_ui_shared::{
     failure::Failure,
     look::counted,
-    score::{self, ScoresJson, omitted_decisions, why_missing},
+    score::{self, omitted_decisions, why_missing},
     typed,
     wording::{Wording, field_of},
 };
@@ -127,7 +127,7 @@ async fn try_request(visit: Visit, form: Fields) -> Answer {
                 let shown = scored.tracks.iter_mut().map(|track| &mut track.id).chain(&mut scored.others);
                 shown.for_each(|id| *id = titles.show(id));
                 let page = page(&form, Errors::default(), Some(scored));
-                return Ok(visit.show(Section::Trial, "Try a request", &page, &ScoresJson::from(&response)));
+                return Ok(visit.show(Section::Trial, "Try a request", &page, &response));
             }
             Err(failure) if visit.query.wants_json() => return Err(failure.into()),
             Err(failure) => errors_of(&failure),

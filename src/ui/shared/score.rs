@@ -1,9 +1,8 @@
 //! Score requests as people type them, and the words for missing shards.
 
 use super::connect::new_request_id;
-use andante_api::v1::{BuildSlateRequest, CampaignDecision, Candidate, Coverage, GetScoresResponse, MissingReason};
+use andante_api::v1::{BuildSlateRequest, Candidate, GetScoresResponse, MissingReason};
 use andante_files::value;
-use serde::Serialize;
 
 /// Where tracks appear if neither an option nor the file says it.
 pub const SURFACE: &str = "radio";
@@ -37,31 +36,6 @@ pub fn completed(mut request: BuildSlateRequest) -> BuildSlateRequest {
     request.surface = request.surface.to_lowercase();
     request.market = request.market.to_uppercase();
     request
-}
-
-/// The response of GetScores as JSON, with the names of the API.
-#[derive(Debug, Serialize)]
-pub struct ScoresJson<'a> {
-    scores: &'a [f64],
-    protected_candidates: &'a [u32],
-    seed: u64,
-    coverage: Coverage,
-    decisions: &'a [CampaignDecision],
-    decisions_omitted: u32,
-}
-
-impl<'a> From<&'a GetScoresResponse> for ScoresJson<'a> {
-    fn from(response: &'a GetScoresResponse) -> Self {
-        let GetScoresResponse { scores, protected_candidates, seed, coverage, decisions, decisions_omitted } = response;
-        Self {
-            scores,
-            protected_candidates,
-            seed: *seed,
-            coverage: coverage.clone().unwrap_or_default(),
-            decisions,
-            decisions_omitted: *decisions_omitted,
-        }
-    }
 }
 
 /// Why a shard did not answer, for people.

@@ -89,23 +89,25 @@ impl Label {
                 slate.placements().next().map(|placement| (placement.campaign.clone(), placement.token.clone()))
             }
             Err(error) if error.status().is_some_and(|status| status.code() == Code::Unimplemented) => {
-                self.place_in_slot(track)
+                self.claim_offer(track)
             }
             Err(error) => panic!("{error}"),
         }
     }
 
     /// The same with the command line of a release that has no `BuildSlate`.
-    fn place_in_slot(&self, track: &str) -> Option<(String, Vec<u8>)> {
+    fn claim_offer(&self, track: &str) -> Option<(String, Vec<u8>)> {
+        let run = |line: String| -> Value {
+            let options = ["--json", "--timeout", "60s", "--addr", &self.addresses];
+            let output = Command::new(&self.released).args(words(&line)).args(options).output();
+            serde_json::from_slice(&output.expect("runs").stdout).expect("JSON")
+        };
         let listener = workload::request([]).listener_id;
-        let line = format!(
-            "score --listener {listener} --market SE --candidate rival:1,{track}:0.9999 --slate-length 1 --slots 1"
-        );
-        let mut command = Command::new(&self.released);
-        let output =
-            command.args(words(&line)).args(["--json", "--timeout", "60s", "--addr", &self.addresses]).output();
-        let reply: Value = serde_json::from_slice(&output.expect("runs").stdout).expect("JSON");
-        let placement = &reply["placements"][0];
+        let scored = run(format!(
+            "score --listener {listener} --market SE --candidate rival:1,{track}:0.9999 --slate-length 1 --offers"
+        ));
+        let claimed = run(format!("claim {}", scored["offers"][0]["quote"].as_str()?));
+        let placement = &claimed["results"][0]["placement"];
         Some((
             placement["campaign"].as_str()?.to_owned(),
             token_from_text(placement["token"].as_str()?).expect("a token"),

@@ -14,7 +14,7 @@ use andante_ui_shared::{
     failure::Failure,
     input::read_bounded,
     output::Output,
-    score::{Candidates, ScoresJson, candidates, completed},
+    score::{Candidates, candidates, completed},
     typed,
     wording::Wording,
 };
@@ -112,7 +112,7 @@ pub(crate) async fn run(args: Args, wording: Wording) -> anyhow::Result<ExitCode
     let slate = match args.call(request)? {
         Call::Scores(request) => {
             let response = args.common.client()?.get_scores(&request).await.map_err(failure)?;
-            output.result(&ScoresJson::from(&response), |_| view::describe(&request, &response))?;
+            output.result(&response, |_| view::describe(&request, &response))?;
             return Ok(ExitCode::SUCCESS);
         }
         Call::Build(request) => args.common.client()?.request_slate(&request).await.map_err(failure)?,
