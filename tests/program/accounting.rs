@@ -190,7 +190,7 @@ fn lift_says_how_to_start_and_then_how_much_data_it_needs() {
     assert_says(desk.attempt("lift c"), 0, &["The lift of c is unknown", "hold out a share of the listeners"]);
     for (listener, is_held_out) in [false, true].repeat(4).into_iter().enumerate() {
         let file = desk.0.dir().join("group.json");
-        std::fs::write(&file, json!({"hold_out_share": 0.5, "hold_out": is_held_out}).to_string()).expect("writes");
+        fs::write(&file, json!({"hold_out_share": 0.5, "hold_out": is_held_out}).to_string()).expect("writes");
         let command = format!("{} --file {}", slate::command_for(&format!("l{listener}"), "c"), file.display());
         until("a placement", || {
             let reply = desk.json(&command);

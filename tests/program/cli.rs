@@ -243,7 +243,7 @@ fn scores_are_shown_and_the_plays_of_a_proposal_are_billed() {
         show("campaign get c").1.contains("held out       1 placement,").then_some(())
     });
     let (code, watched) = show("campaign watch c --count 1");
-    assert!(code == 0 && watched.contains(" claimed ") && watched.contains("%  RUNNING"), "{watched}");
+    assert!(code == 0 && watched.contains(" placed ") && watched.contains("%  RUNNING"), "{watched}");
 
     assert_eq!(run("campaign pause c").0, 0);
     let explain = "score --listener l --market SE --candidate t:0.9,a:1 --slate-length 1 --explain";

@@ -47,7 +47,7 @@ fn files_of_other_programs_work_on_the_command_line() {
     let for_slots = json!({"listenerId": "anna", "market": "SE", "slateLength": 1, "slots": 1});
     let refused = cluster.try_command(0, &["score", "--file", &file("slots.json", for_slots.to_string().into())]);
     let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(refused.status.code() == Some(2) && said.contains("asks for slots, which no longer exist"), "{said}");
+    assert!(refused.status.code() == Some(2) && said.contains("unknown field `slots`"), "{said}");
 
     let short = cluster.command(0, &["outcome", &token(), "--kind", "stream", "--length", "187ms"]);
     let note = String::from_utf8(short.stderr).expect("is text");

@@ -9336,7 +9336,9 @@ pub mod slate_service_client {
         /// displaced track back if the added track gets no token, or if the displaced one is pinned or protected. Other
         /// differences between the slates stay, and bill nothing. If no track gets a token, the response is your own slate.
         ///
-        /// It waits for allowances and can be repeated like BuildSlate. It needs feature level 9.
+        /// It waits for allowances like BuildSlate, and needs feature level 9.
+        ///
+        /// Safe to repeat on the same terms as BuildSlate.
         pub async fn finish_slate(
             &mut self,
             request: impl tonic::IntoRequest<super::FinishSlateRequest>,
@@ -9418,7 +9420,9 @@ pub mod slate_service_server {
         /// displaced track back if the added track gets no token, or if the displaced one is pinned or protected. Other
         /// differences between the slates stay, and bill nothing. If no track gets a token, the response is your own slate.
         ///
-        /// It waits for allowances and can be repeated like BuildSlate. It needs feature level 9.
+        /// It waits for allowances like BuildSlate, and needs feature level 9.
+        ///
+        /// Safe to repeat on the same terms as BuildSlate.
         async fn finish_slate(
             &self,
             request: tonic::Request<super::FinishSlateRequest>,
