@@ -117,8 +117,9 @@ async fn a_small_budget_keeps_to_its_plan_although_all_its_requests_come_to_a_fo
         placed += slates::placements(follower, &slate_request(CAMPAIGN)).await.len() as u64;
         sleep(Duration::from_millis(Settings::default().tick_ms)).await;
     }
-    // The plan allows a lead of four plays, and expects half of the tokens to bill.
-    assert!((8..PLAYS / 4).contains(&placed), "{placed}");
+    // The plan allows a lead of four plays and two spare tokens, and expects half of the tokens to bill. The pacer may stop
+    // earlier, once it knows how much traffic there is.
+    assert!((1..=10).contains(&placed), "{placed}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -531,14 +531,14 @@ mod tests {
     fn an_rpc_counts_once_with_its_code_whatever_way_it_ends() {
         let metrics = Metrics::new();
         let guard = metrics.rpc.begin(Method::BuildSlate);
-        assert!(metrics.encode().contains("andante_rpc_in_flight_requests{method=\"Score\"} 1\n"));
+        assert!(metrics.encode().contains("andante_rpc_in_flight_requests{method=\"BuildSlate\"} 1\n"));
         guard.finish(tonic::Code::Ok, 120);
         drop(metrics.rpc.begin(Method::BuildSlate)); // the caller hung up
         let text = metrics.encode();
-        assert!(text.contains("andante_rpc_in_flight_requests{method=\"Score\"} 0\n"), "{text}");
-        assert!(text.contains("andante_rpc_requests_total{method=\"Score\",code=\"OK\"} 1\n"), "{text}");
-        assert!(text.contains("andante_rpc_requests_total{method=\"Score\",code=\"CANCELLED\"} 1\n"), "{text}");
-        assert!(text.contains("andante_rpc_duration_seconds_count{method=\"Score\"} 2\n"), "{text}");
+        assert!(text.contains("andante_rpc_in_flight_requests{method=\"BuildSlate\"} 0\n"), "{text}");
+        assert!(text.contains("andante_rpc_requests_total{method=\"BuildSlate\",code=\"OK\"} 1\n"), "{text}");
+        assert!(text.contains("andante_rpc_requests_total{method=\"BuildSlate\",code=\"CANCELLED\"} 1\n"), "{text}");
+        assert!(text.contains("andante_rpc_duration_seconds_count{method=\"BuildSlate\"} 2\n"), "{text}");
     }
 
     #[test]

@@ -150,7 +150,8 @@ async fn both_calls_share_one_deadline_without_the_time_of_the_model() {
         }
         slate_of(scores)
     };
-    let (request, nobody) = (candidates(), HoldOut::default());
+    let request = candidates();
+    let nobody = HoldOut::default();
     let begun = Instant::now();
     let (slate, ()) = tokio::join!(client.build_scored_slate(&request, rank, &[], &nobody), async {
         node.until(|seen| seen.scores == 1).await;
@@ -166,7 +167,8 @@ async fn both_calls_share_one_deadline_without_the_time_of_the_model() {
 async fn during_an_outage_no_call_waits_and_a_probe_ends_it() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
-    let (request, nobody) = (candidates(), HoldOut::default());
+    let request = candidates();
+    let nobody = HoldOut::default();
     let build = || client.build_scored_slate(&request, model("ba", "bd"), &[], &nobody);
     node.ignore_scores();
     assert!(build().await.error.unwrap().transient());

@@ -317,7 +317,7 @@ mod tests {
         let (api, _dir) = api().await;
         let answer = api.answer(Method::GetScores, &metadata(None), "", |_| async { panic!("on purpose") }).await;
         assert_eq!(reason_of(answer), (Code::Internal, reason::INTERNAL.into()));
-        let counted = "andante_rpc_requests_total{method=\"Score\",code=\"INTERNAL\"} 1";
+        let counted = "andante_rpc_requests_total{method=\"GetScores\",code=\"INTERNAL\"} 1";
         assert!(api.node.metrics().encode().contains(counted));
     }
 
