@@ -191,8 +191,7 @@ impl Sharing {
             super::grants::Grantable::new(pacer, campaign, today).micros().saturating_sub(own_micros) / price_micros;
         let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
         let holders = self.nodes() as u64;
-        let open_max =
-            (OPEN_PER_HOLDER * self.nodes()).max(OPEN_MIN).min(OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER);
+        let open_max = (OPEN_PER_HOLDER * self.nodes()).clamp(OPEN_MIN, OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER);
         for other in &mut self.others {
             let has_reported = std::mem::take(&mut other.has_reported);
             let asks = std::mem::take(&mut other.asks);

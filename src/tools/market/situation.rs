@@ -20,8 +20,7 @@ const FLAT_POWER: f64 = 0.1;
 /// The chance that a listener who may leave goes on to the next track. Half of them then hear 17 tracks.
 const STAYS: f64 = 0.96;
 
-/// Salts of chance.
-
+/// The salt of the chance that a listener leaves.
 const LEAVE: u64 = 0x1ea;
 
 /// A situation that a market can play.
