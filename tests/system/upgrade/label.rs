@@ -29,7 +29,8 @@ use super::{
 use crate::common::{ANDANTE, Killed, Mode, Workload, workload};
 
 const TRACKS: [&str; 2] = ["paid", "opted-in"];
-const PRICE_MICROS: u64 = 100;
+/// The pacer assumes that a killed node has issued some of its tokens. At this price, they are too few to put it ahead of plan.
+const PRICE_MICROS: u64 = 1;
 /// The plays of each track at each stage of the upgrade.
 const PLAYS: u64 = 5;
 
@@ -56,7 +57,7 @@ impl Label {
             "owner set-credit north 100.00",
             "owner pay north 20.00 --reference march",
             "opt-in set --track opted-in --owner north --yes",
-            "campaign create spring --owner north --track paid --budget 90.00 --price 0.0001 --end +1h",
+            "campaign create spring --owner north --track paid --budget 90.00 --price 0.000001 --end +1h",
         ] {
             cluster.command(0, &words(line));
         }
