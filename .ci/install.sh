@@ -20,7 +20,6 @@ have_packages() {
     command -v nginx >/dev/null || missing+=(nginx)
     command -v haproxy >/dev/null || missing+=(haproxy)
     command -v tinyproxy >/dev/null || missing+=(tinyproxy-bin)
-    command -v npm >/dev/null || missing+=(nodejs npm)
     command -v openssl >/dev/null || missing+=(openssl)
     command -v javac >/dev/null || missing+=(default-jdk-headless)
     dpkg-query -s "${java_packages[@]}" >/dev/null 2>&1 || missing+=("${java_packages[@]}")

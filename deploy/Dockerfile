@@ -1,7 +1,7 @@
 # The image contains the statically linked program and the public CA certificates, and does not run as root.
 # Build it from the repository's root:
 #   docker build -f deploy/Dockerfile -t andante --build-arg ANDANTE_COMMIT=$(git rev-parse HEAD) .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # We link glibc rather than musl, because the tests run with glibc and its allocator is faster with many threads. The

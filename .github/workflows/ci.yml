@@ -39,7 +39,7 @@ jobs:
       BUILD: ${{ matrix.build }}
     container:
       # The image pins the toolchain, and is the Debian release that .ci/run is written for.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The tests create network namespaces, mount disk images on loop devices and trace processes. The simulation keeps
       # its files in /dev/shm, which the volume shares with the host. Without --init, killed processes stay as zombies.
       options: --privileged --init
@@ -55,6 +55,9 @@ jobs:
           rustup component add clippy rustfmt
           apt-get update -q
           apt-get install -q -y --no-install-recommends bzip2 procps python3-pip python3-venv zstd
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       # .ci/run installs actionlint and kubectl with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -94,7 +97,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -110,7 +113,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -149,7 +152,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

@@ -138,7 +138,8 @@ fn lasting(plan: &Plan) -> Option<(&'static dyn Fault, Shape)> {
     let dice = Dice::new(plan.seed, "lasting fault");
     let is_whole = !(plan.beyond || plan.load.operations && plan.load.forgets_nodes);
     let fault = *dice.pick(faults::LASTING);
-    Some((fault, fault.draw(plan, &dice)?)).filter(|_| is_whole && dice.one_in(LASTING_ONE_IN))
+    let drawn = fault.draw(plan, &dice)?;
+    (is_whole && dice.one_in(LASTING_ONE_IN)).then_some((fault, drawn))
 }
 
 /// In some plans, one or two occasional faults at random times.

@@ -6,6 +6,9 @@
 //!
 //! [`real`] plays the real program instead, on a network with real faults.
 
+// This crate only selects features, and Cargo would report it as unused.
+use andante_features as _;
+
 pub mod clock;
 mod coverage;
 pub mod dice;

@@ -126,7 +126,7 @@ impl Nodes {
     /// lookup that fails changes nothing.
     async fn follow_name(self: Arc<Self>, address: Address, place: usize, health: Option<Task>) {
         let mut known: BTreeMap<Option<SocketAddr>, (usize, Option<Task>)> = [(None, (place, health))].into();
-        for lookup in 0u64.. {
+        for lookup in 0..u64::MAX {
             let found = timeout(CONNECT_TIMEOUT, self.opener.env.network.resolve(&address.authority())).await;
             let found = found.ok().and_then(Result::ok).unwrap_or_default();
             if found.len() > usize::from(known.contains_key(&None)) {

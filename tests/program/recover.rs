@@ -88,7 +88,7 @@ impl Load {
 }
 
 async fn work(client: Client, acknowledged: Acknowledged, worker: usize) {
-    for turn in 0.. {
+    for turn in 0..usize::MAX {
         let tracks: Vec<String> = (0..3).map(|i| format!("track-{}", (3 * turn + i) % CAMPAIGNS)).collect();
         let request = slates::request(&tracks.iter().map(String::as_str).collect::<Vec<_>>());
         let request = v1::BuildSlateRequest { listener_id: format!("listener-{worker}-{turn}"), ..request };

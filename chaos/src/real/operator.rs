@@ -204,7 +204,7 @@ impl Operator {
 
     /// Creates a campaign with many tracks every second. Nothing else in the load needs large packets.
     pub(super) async fn keep_creating_campaigns(&self) {
-        for number in workload::CAMPAIGNS.. {
+        for number in workload::CAMPAIGNS..usize::MAX {
             sleep(Duration::from_secs(1)).await;
             let spec = Some(v1::CampaignSpec {
                 owner: LARGE_OWNER.into(),

@@ -46,7 +46,7 @@ impl NodeMemory {
     pub(super) fn use_free_credit(&self, owner: &str, now_ms: u64) {
         let used = |slot: u32| day(now_ms) | (used_today(slot, now_ms) + 1).min(FREE_CREDITS_PER_DAY as u32);
         // The update always returns a value, so it cannot fail.
-        let _ = self.slot(owner).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |slot| Some(used(slot)));
+        let _ = self.slot(owner).try_update(Ordering::Relaxed, Ordering::Relaxed, |slot| Some(used(slot)));
     }
 
     fn slot(&self, owner: &str) -> &AtomicU32 {

@@ -24,13 +24,13 @@ impl PendingMessages {
             PENDING_MAX.. => None,
             before => Some(pack(before + 1, time_ms(word))),
         };
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
     }
 
     /// Records that a message was handled. The next one waits from now on. Returns the previous time.
     pub(super) fn handled(&self, monotonic_ms: u64) -> u64 {
         let one_less = |word| Some(if count(word) > 1 { pack(count(word) - 1, monotonic_ms) } else { 0 });
-        let (Ok(before) | Err(before)) = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+        let (Ok(before) | Err(before)) = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         time_ms(before)
     }
 

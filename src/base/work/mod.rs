@@ -138,7 +138,7 @@ impl Workload {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         let taken = &self.metrics.work.of(pool).taken;
         let add = |before: i64| (count <= size - before).then(|| before + count);
-        if taken.inner().fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+        if taken.inner().try_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
             self.count(Refused::Full(pool));
             return Err(Refused::Full(pool));
         }

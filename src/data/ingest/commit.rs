@@ -150,12 +150,12 @@ fn open(path: &Path, may_create: bool) -> io::Result<File> {
 fn append(path: &Path, lines: &[u8], may_create: bool) -> io::Result<()> {
     let mut file = open(path, may_create)?;
     let about = file.metadata()?;
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     if let Some(offset) = about.len().checked_sub(1) {
         file.read_exact_at(&mut last, offset)?;
     }
     // A kill or a full disk may have left half a line.
-    if last != [b'\n'] {
+    if last != *b"\n" {
         file.write_all(b"\n")?;
     }
     file.write_all(lines)?;

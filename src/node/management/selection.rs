@@ -252,7 +252,7 @@ impl Carrier {
                 hash.update(track.as_bytes());
                 hash.update(b"\n");
             }
-            let targets = Some(&month.targets).filter(|_| !month.tracks.is_empty());
+            let targets = (!month.tracks.is_empty()).then_some(&month.targets);
             hash.update(&targets.cloned().unwrap_or_default().encode_length_delimited_to_vec());
         }
         hash.digest()

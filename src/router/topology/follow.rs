@@ -118,7 +118,7 @@ async fn follow_remote(topology: &Topology, shard: ShardId) {
     }
     let mut backoff = RETRY;
     let mut last_in_sync = Instant::now();
-    for attempt in 0_usize.. {
+    for attempt in 0..usize::MAX {
         if let Some(node) = replica_to_follow(topology, shard, attempt)
             && follow_replica(topology, shard, node).await
         {

@@ -48,7 +48,7 @@ impl TrackFilter {
         let (word, counters) = self.counters(track);
         for bit in counters {
             let changed = |word: u64| ((word >> bit) & COUNTER_MAX < COUNTER_MAX).then(|| change(word, 1 << bit));
-            let _is_stuck = word.fetch_update(Relaxed, Relaxed, changed).is_err();
+            let _is_stuck = word.try_update(Relaxed, Relaxed, changed).is_err();
         }
     }
 }

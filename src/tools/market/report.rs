@@ -158,7 +158,8 @@ impl Report {
             .collect();
         let liked: Vec<usize> = by_size.iter().copied().filter(|at| !world.campaigns[*at].is_disliked).collect();
 
-        let pairs = tallies.chunks_exact(2).take(world.pairs).map(|pair| [0, 1].map(|at| pair[at].placements.len()));
+        let pairs =
+            tallies.as_chunks::<2>().0.iter().take(world.pairs).map(|pair| [0, 1].map(|at| pair[at].placements.len()));
         let shares = pairs.filter(|[a, b]| a + b >= SURE_PLACEMENTS).map(|[a, b]| a.min(b) as f64 / (a + b) as f64);
 
         let hours = hours(record);

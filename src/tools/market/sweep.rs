@@ -229,11 +229,8 @@ fn assumptions(given: &Options) -> Vec<String> {
                     .to_owned()
             }
         }),
-        Some("The file has all of your traffic. If it is a sample of 1 %, add --demand 0.01.".to_owned()).filter(
-            |_| {
-                given.demand == 1.0 && given.recording.as_ref().is_some_and(|recording| !recording.campaigns.is_empty())
-            },
-        ),
+        (given.demand == 1.0 && given.recording.as_ref().is_some_and(|recording| !recording.campaigns.is_empty()))
+            .then(|| "The file has all of your traffic. If it is a sample of 1 %, add --demand 0.01.".to_owned()),
         Some("Every placement gets its last report, and promotion does not change the later requests.".to_owned()),
     ];
     all.into_iter().flatten().collect()

@@ -513,7 +513,8 @@ impl History {
         let today = (self.product.now_ms / DAY_MS) as u32;
         let monday = today - (today - (FIRST_DAY - 1)) % 7;
         let weeks = (0..6).map(|back| monday - 7 * back..=monday - 7 * back + 6);
-        let months = MONTHS.windows(2).map(|month| month[0]..=month[1] - 1).chain([MONTHS[0]..=MONTHS[5] - 1]);
+        let months =
+            MONTHS.windows(2).map(|month| month[0]..=month[1] - 1).chain(std::iter::once(MONTHS[0]..=MONTHS[5] - 1));
         // A removed campaign that has never billed loses its history, and with it the listeners of unfunded plays.
         let is_kept = |play: &Play| {
             let is_latest = self.named.iter().any(|(name, at)| *at == play.campaign && self.spec(name).is_some());

@@ -495,7 +495,8 @@ impl Draw {
     }
 
     fn reverse(&mut self) {
-        let mut tokens = Some(self.settle()).filter(|_| !self.one_in(40));
+        let settle = self.settle();
+        let mut tokens = (!self.one_in(40)).then_some(settle);
         // Some reversals name only the placement id.
         let outcomes = tokens.iter_mut().flat_map(|tokens| &mut tokens.outcomes);
         outcomes.filter(|outcome| outcome.seal % 2 == 1).for_each(|outcome| outcome.listener = 0);

@@ -42,7 +42,7 @@ pub(super) fn encode(
         (row.kind, row.at_ms) = (FeedRowKind::Gap.into(), now_ms);
         append(&row);
     }
-    let listener_key = Some(listener_key).filter(|_| !page.reader.omits_listeners);
+    let listener_key = (!page.reader.omits_listeners).then_some(listener_key);
     let mut names = Names { shard, surfaces, listener_key, tracks: BTreeMap::new(), days: BTreeMap::new() };
     page.for_each_row(|position, stored| {
         row.clear();

@@ -56,7 +56,7 @@ async fn sample(sampled: Arc<Sampled>) {
     let mut findings = OwnFindings::default();
     let surfaces = CachedNames::default();
     metrics.set_findings(&[]);
-    for sample in 1u64.. {
+    for sample in 1..u64::MAX {
         times.tick().await;
         if sample.is_multiple_of(WORK_SAMPLES) {
             topology.shards.iter().for_each(|shard| shard.work.turn());

@@ -259,14 +259,14 @@ async fn restore(Restore { dir, dry_run, paused, common }: Restore, output: Outp
 }
 
 /// Runs `andante cluster resume`.
-pub(super) async fn resume(common: &Common) -> anyhow::Result<ExitCode> {
+pub(super) async fn resume(common: &Common) -> anyhow::Result<()> {
     let was_paused = common.client()?.resume_cluster().await?.was_paused;
     let text = match was_paused {
         true => "The cluster is resumed. Campaigns that were paused one by one stay paused.",
         false => "The cluster was not paused.",
     };
     Output::new(common.json).result(&serde_json::json!({ "was_paused": was_paused }), |_| text.to_owned())?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// The last moment that a backup has.

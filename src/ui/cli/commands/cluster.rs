@@ -234,7 +234,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Setup(args) => setup::run(args).await,
         Command::Settings(args) => cluster_settings::run(args).await,
         Command::Recover(args) => recover::run(args).await,
-        Command::Resume(common) => backup::resume(&common).await,
+        Command::Resume(common) => backup::resume(&common).await.map(|()| ExitCode::SUCCESS),
     }
 }
 

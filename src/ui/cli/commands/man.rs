@@ -29,7 +29,7 @@ mod tests {
     fn there_is_a_page_for_each_command() {
         let dir = tempfile::tempdir().expect("a folder");
         let out = dir.path().join("man1");
-        run::<crate::Cli>(&Args { out: out.clone() }).expect("writes");
+        assert_eq!(run::<crate::Cli>(&Args { out: out.clone() }).expect("writes"), ExitCode::SUCCESS);
         let page = |name: &str| std::fs::read_to_string(out.join(name)).expect("a page");
         assert!(page("andante.1").contains("Exit codes"), "{}", page("andante.1"));
         assert!(page("andante-campaign-create.1").contains("budget"));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use quick_xml::{
-    Decoder, Reader, XmlVersion,
+    Reader, XmlVersion,
     events::{BytesStart, Event},
 };
 use zip::ZipArchive;
@@ -61,10 +61,8 @@ impl<'a> Parts<'a> {
         let mut sheet_paths = Vec::new();
         let mut needs_calculation = false;
         archive.each(&format!("{folder}workbook.xml"), |_, element| match element.name() {
-            b"sheet" => {
-                sheet_paths.push(element.get("id").and_then(|id| targets.get(&id).cloned()).unwrap_or_default())
-            }
-            b"calcPr" => needs_calculation = element.flag("fullCalcOnLoad").unwrap_or(false),
+            "sheet" => sheet_paths.push(element.get("id").and_then(|id| targets.get(&id).cloned()).unwrap_or_default()),
+            "calcPr" => needs_calculation = element.flag("fullCalcOnLoad").unwrap_or(false),
             _ => {}
         })?;
         let styles = styles(&mut archive, &format!("{folder}styles.xml"))?;
@@ -79,17 +77,17 @@ impl<'a> Parts<'a> {
         let path = self.sheet_paths.get(position).map_or("", String::as_str);
         // A row or a cell without an address follows the previous one.
         self.archive.each(path, |section, element| match (section, element.name()) {
-            (b"sheetData", b"row") => {
+            ("sheetData", "row") => {
                 (rows, column) = (element.number("r").unwrap_or(rows.saturating_add(1)), 0);
                 layout.hides_rows |= element.flag("hidden").unwrap_or(false);
             }
-            (b"sheetData", b"c") => {
+            ("sheetData", "c") => {
                 let at = element.get("r").and_then(|address| place(&address));
                 let at = at.unwrap_or((rows.saturating_sub(1), column));
                 layout.cells.push((at, element.number("s").unwrap_or(0)));
                 column = at.1.saturating_add(1);
             }
-            (b"mergeCells", b"mergeCell") => {
+            ("mergeCells", "mergeCell") => {
                 let range = element.get("ref").unwrap_or_default();
                 layout.merged.extend(range.split_once(':').and_then(|(first, last)| place(first).zip(place(last))));
             }
@@ -104,14 +102,14 @@ fn styles(archive: &mut Archive<'_>, path: &str) -> io::Result<Vec<Style>> {
     let mut struck_fonts = Vec::new();
     let mut ids = Vec::new();
     archive.each(path, |section, element| match (section, element.name()) {
-        (b"numFmts", b"numFmt") => {
+        ("numFmts", "numFmt") => {
             formats.extend(element.number("numFmtId").zip(element.get("formatCode").map(|code| Format::new(&code))));
         }
-        (b"fonts", b"font") => struck_fonts.push(false),
-        (b"fonts", b"strike") => {
+        ("fonts", "font") => struck_fonts.push(false),
+        ("fonts", "strike") => {
             struck_fonts.last_mut().into_iter().for_each(|font| *font = element.flag("val").unwrap_or(true));
         }
-        (b"cellXfs", b"xf") => ids.push(["numFmtId", "fontId"].map(|name| element.number(name).unwrap_or(0))),
+        ("cellXfs", "xf") => ids.push(["numFmtId", "fontId"].map(|name| element.number(name).unwrap_or(0))),
         _ => {}
     })?;
     let style = |[format, font]: [u32; 2]| Style {
@@ -145,19 +143,19 @@ fn plain(path: &str) -> String {
 impl<'a> Archive<'a> {
     fn new(bytes: &'a [u8]) -> io::Result<Self> {
         let zip = ZipArchive::new(Cursor::new(bytes))?;
-        let positions = (0..zip.len()).filter_map(|at| Some((plain(zip.name_for_index(at)?), at))).collect();
+        let positions = (0..zip.len()).filter_map(|at| Some((plain(&zip.name_for_index(at)?.ok()?), at))).collect();
         Ok(Self { zip, positions })
     }
 
     /// Visits each element of a part with the name of its section, which is the child of the root that contains it. A
     /// missing part has no elements.
-    fn each(&mut self, path: &str, mut visit: impl FnMut(&[u8], Element<'_>)) -> io::Result<()> {
+    fn each(&mut self, path: &str, mut visit: impl FnMut(&str, Element<'_>)) -> io::Result<()> {
         let Some(position) = self.positions.get(&plain(path)) else { return Ok(()) };
         let mut reader = Reader::from_reader(BufReader::new(self.zip.by_index(*position)?));
         let config = reader.config_mut();
         (config.expand_empty_elements, config.check_end_names) = (true, false);
         let mut buffer = Vec::new();
-        let mut section = Vec::new();
+        let mut section = String::new();
         let mut depth = 0_usize;
         loop {
             buffer.clear();
@@ -165,9 +163,9 @@ impl<'a> Archive<'a> {
                 Event::Start(tag) => {
                     depth += 1;
                     if depth == 2 {
-                        section = tag.local_name().into_inner().to_vec();
+                        section = tag.local_name().into_inner().to_owned();
                     }
-                    visit(&section, Element { tag, decoder: reader.decoder() });
+                    visit(&section, Element { tag });
                 }
                 Event::End(_) => depth = depth.saturating_sub(1),
                 Event::Eof => return Ok(()),
@@ -179,20 +177,18 @@ impl<'a> Archive<'a> {
 
 struct Element<'a> {
     tag: BytesStart<'a>,
-    decoder: Decoder,
 }
 
 impl Element<'_> {
-    fn name(&self) -> &[u8] {
+    fn name(&self) -> &str {
         self.tag.local_name().into_inner()
     }
 
     /// The attribute with this name, in any namespace.
     fn get(&self, name: &str) -> Option<String> {
         let mut all = self.tag.attributes();
-        let found =
-            all.with_checks(false).flatten().find(|one| one.key.local_name().into_inner() == name.as_bytes())?;
-        Some(found.decoded_and_normalized_value(XmlVersion::Implicit1_0, self.decoder).ok()?.into_owned())
+        let found = all.with_checks(false).flatten().find(|one| one.key.local_name().into_inner() == name)?;
+        Some(found.normalized_value(XmlVersion::Implicit1_0).ok()?.into_owned())
     }
 
     fn number(&self, name: &str) -> Option<u32> {

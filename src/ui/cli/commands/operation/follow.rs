@@ -55,7 +55,7 @@ pub(super) async fn follow(client: &Client, output: Output, mut shown: Operation
         }
         if is_first {
             let retrying = format!("cannot read the state of operation {}, retrying: {failure}", shown.operation);
-            bar.suspend(|| output.failure(&Failure::new(failure.exit, retrying)));
+            bar.suspend(|| output.complain(&Failure::new(failure.exit, retrying)));
         }
     }
     bar.finish_and_clear();
