@@ -186,6 +186,14 @@ pub struct SnapshotInfo {
     pub size_bytes: u64,
 }
 
+/// A verified snapshot. It stays the same when a newer one replaces it.
+pub struct LoadedSnapshot {
+    /// Its position and size.
+    pub info: SnapshotInfo,
+    /// Its records in order. Each is read from the file when it is needed. Blocking.
+    pub records: Box<dyn Iterator<Item = io::Result<Record>> + Send>,
+}
+
 /// One snapshot per group. Blocking; called on blocking threads only.
 ///
 /// A new snapshot replaces the group's older one in one step, so each call sees one whole snapshot; two calls may see
@@ -204,9 +212,8 @@ pub trait SnapshotStore: Send + Sync + 'static {
     /// The group's snapshot, if there is one. Checks its header only.
     fn current(&self, group: GroupId) -> io::Result<Option<SnapshotInfo>>;
 
-    /// Calls `each` with all records in order and returns their position (`None`: there is no snapshot). The
-    /// checksum of the whole file is verified before the first call; damage is `InvalidData`.
-    fn load(&self, group: GroupId, each: &mut dyn FnMut(Record)) -> io::Result<Option<SnapshotInfo>>;
+    /// Verifies the checksum of the group's whole snapshot, if there is one, and opens its records. Damage is `InvalidData`.
+    fn load(&self, group: GroupId) -> io::Result<Option<LoadedSnapshot>>;
 
     /// Opens the group's snapshot, if there is one, for sending its raw bytes to a peer.
     fn open_reader(&self, group: GroupId) -> io::Result<Option<Box<dyn SnapshotReader>>>;

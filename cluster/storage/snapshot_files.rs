@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tempfile::NamedTempFile;
 
 use super::{
-    SnapshotInfo, SnapshotInstall, SnapshotReader, SnapshotStore,
+    LoadedSnapshot, SnapshotInfo, SnapshotInstall, SnapshotReader, SnapshotStore,
     disk::free_bytes,
     durable_files::{publish, sync_dir},
     snapshot_format,
@@ -94,10 +94,9 @@ impl SnapshotStore for SnapshotFiles {
         snapshot_format::read_info(&mut file, size_bytes, group).map(Some)
     }
 
-    fn load(&self, group: GroupId, each: &mut dyn FnMut(Record)) -> io::Result<Option<SnapshotInfo>> {
+    fn load(&self, group: GroupId) -> io::Result<Option<LoadedSnapshot>> {
         let Some((file, size_bytes)) = self.open_current(group)? else { return Ok(None) };
-        let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
-        snapshot_format::load(&mut file, size_bytes, group, each).map(Some)
+        snapshot_format::load(BufReader::with_capacity(BUFFER_BYTES, file), size_bytes, group).map(Some)
     }
 
     fn open_reader(&self, group: GroupId) -> io::Result<Option<Box<dyn SnapshotReader>>> {

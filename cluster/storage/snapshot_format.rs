@@ -15,7 +15,7 @@ use bytes::Bytes;
 use prost::Message;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{SnapshotInfo, check_ascending, invalid_data};
+use super::{LoadedSnapshot, SnapshotInfo, check_ascending, invalid_data};
 use andante_machine::{GroupId, Record};
 
 /// Names the format; another layout gets another digit.
@@ -135,33 +135,60 @@ pub(super) fn verify<F: Read + Seek>(file: &mut F, size_bytes: u64, group: Group
     read_info(file, size_bytes, group)
 }
 
-/// Verifies the whole file, then gives all its records to `each`, in the order of writing.
-pub(super) fn load<F: Read + Seek>(
-    file: &mut F,
+/// Verifies the whole file, and opens its records.
+pub(super) fn load<F: Read + Seek + Send + 'static>(
+    mut file: F,
     size_bytes: u64,
     group: GroupId,
-    each: &mut dyn FnMut(Record),
-) -> io::Result<SnapshotInfo> {
-    let count = check_trailer(file, size_bytes)?;
+) -> io::Result<LoadedSnapshot> {
+    let records_left = check_trailer(&mut file, size_bytes)?;
     file.rewind()?;
-    let info = read_info(file, size_bytes, group)?;
-    let mut left = size_bytes - TRAILER_BYTES - file.stream_position()?;
-    let mut encoded = Vec::new();
-    for _ in 0..count {
+    let info = read_info(&mut file, size_bytes, group)?;
+    let bytes_left = size_bytes - TRAILER_BYTES - file.stream_position()?;
+    Ok(LoadedSnapshot { info, records: Box::new(Records { file, records_left, bytes_left, encoded: Vec::new() }) })
+}
+
+/// The records of a verified file, in the order of writing.
+struct Records<F> {
+    file: F,
+    records_left: u64,
+    bytes_left: u64,
+    encoded: Vec<u8>,
+}
+
+impl<F: Read> Records<F> {
+    fn read(&mut self) -> io::Result<Record> {
+        if self.records_left == 0 {
+            return Err(invalid_data("the snapshot file has bytes after its last record"));
+        }
+        self.records_left -= 1;
         let mut length = [0; 4];
-        read_exactly(file, &mut length)?;
+        read_exactly(&mut self.file, &mut length)?;
         let length = u32::from_le_bytes(length);
         // The hash was right, so this can only be a writer's mistake; it must not lead to a huge allocation.
-        left = left.checked_sub(4 + u64::from(length)).ok_or_else(|| invalid_data("a snapshot record is too long"))?;
-        encoded.resize(length as usize, 0);
-        read_exactly(file, &mut encoded)?;
-        let record = StoredRecord::decode(&encoded[..]).map_err(|e| invalid_data(format!("snapshot record: {e}")))?;
-        each(Record { key: record.key, value: record.value });
+        let bytes_left = self.bytes_left.checked_sub(4 + u64::from(length));
+        self.bytes_left = bytes_left.ok_or_else(|| invalid_data("a snapshot record is too long"))?;
+        self.encoded.resize(length as usize, 0);
+        read_exactly(&mut self.file, &mut self.encoded)?;
+        let record =
+            StoredRecord::decode(&self.encoded[..]).map_err(|e| invalid_data(format!("snapshot record: {e}")))?;
+        Ok(Record { key: record.key, value: record.value })
     }
-    if left != 0 {
-        return Err(invalid_data("the snapshot file has bytes after its last record"));
+}
+
+impl<F: Read> Iterator for Records<F> {
+    type Item = io::Result<Record>;
+
+    fn next(&mut self) -> Option<io::Result<Record>> {
+        if self.records_left == 0 && self.bytes_left == 0 {
+            return None;
+        }
+        let record = self.read();
+        if record.is_err() {
+            (self.records_left, self.bytes_left) = (0, 0);
+        }
+        Some(record)
     }
-    Ok(info)
 }
 
 /// Hashes the file and compares length and hash with the trailer. Returns the number of records.

@@ -156,9 +156,8 @@ impl Disks {
         let open = open.unwrap_or_else(|| self.stores.snapshots.open());
         let mut snapshots = Vec::new();
         for group in heads.keys() {
-            let mut records = Vec::new();
-            let info = open.load(*group, &mut |record| records.push(record))?;
-            snapshots.extend(info.map(|info| (*group, info.meta, records)));
+            let Some(snapshot) = open.load(*group)? else { continue };
+            snapshots.push((*group, snapshot.info.meta, snapshot.records.collect::<io::Result<_>>()?));
         }
         let logs = heads.into_iter().map(|(group, head)| (group, head, self.stores.log.durable(group)));
         Ok(Image { dir, logs: logs.collect(), records: self.stores.state.image(), snapshots })

@@ -179,12 +179,17 @@ impl Flusher {
     }
 
     /// Replaces the durable records of a group by those of a snapshot; blocking.
-    pub(super) fn replace(&self, group: GroupId, records: Vec<Record>, marker: &[u8]) -> io::Result<()> {
+    pub(super) fn replace(
+        &self,
+        group: GroupId,
+        records: impl Iterator<Item = Record>,
+        marker: &[u8],
+    ) -> io::Result<()> {
         let goes_on = || {
             self.installs_since.lock().insert(group, Instant::now());
         };
         goes_on();
-        let replaced = self.state.replace(group, &mut records.into_iter().inspect(|_| goes_on()), marker);
+        let replaced = self.state.replace(group, &mut records.inspect(|_| goes_on()), marker);
         self.installs_since.lock().remove(&group);
         replaced
     }

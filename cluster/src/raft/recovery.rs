@@ -99,7 +99,9 @@ fn snapshot_index(group: GroupId, records: Option<u64>, snapshots: &dyn Snapshot
     let Some(info) = snapshots.current(group)? else { return Ok(None) };
     let index = codec::decode_applied(info.meta)?.last.map(|id| id.index);
     if index > records {
-        snapshots.load(group, &mut drop)?;
+        for record in snapshots.load(group)?.into_iter().flat_map(|snapshot| snapshot.records) {
+            record?;
+        }
     }
     Ok(index)
 }

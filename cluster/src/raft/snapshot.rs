@@ -23,7 +23,7 @@ use super::{
     types::{Snapshot, SnapshotMeta, TypeConfig},
 };
 use crate::{
-    GroupId,
+    GroupId, Record,
     env::Backoff,
     storage::{SnapshotInstall, SnapshotReader, SnapshotStore},
 };
@@ -248,7 +248,8 @@ fn size_bytes(snapshot: &Snapshot) -> u64 {
     }
 }
 
-/// Publishes `data` (unless it is published already), then replaces the machine's state and the durable records.
+/// Publishes `data` (unless it is published already), then replaces the machine's state and the durable records. It reads
+/// the file once for each of the two, because the records of a large shard may not fit into memory beside the machine.
 pub(super) async fn install(
     replica: Arc<Replica>,
     stores: Arc<GroupStores>,
@@ -272,17 +273,10 @@ pub(super) async fn install(
                 }
             }
         }
-        let mut records = Vec::new();
-        let info = store.load(group, &mut |record| records.push(record))?;
-        if info.is_none_or(|info| info.meta != announced) {
-            return Err(codec::damaged(format_args!(
-                "{group}: the snapshot differs from the one that the leader announced"
-            )));
-        }
-        Ok(records)
+        io::Result::Ok([open_records(store, group, &announced)?, open_records(store, group, &announced)?])
     });
     let panicked = || io::Error::other("installing the snapshot panicked");
-    let records = read.await.ok_or_else(panicked)??;
+    let [mut for_machine, for_store] = read.await.ok_or_else(panicked)??;
     // Between two passes, so that no older batch lands on the new records.
     let pass = stores.flusher.pause().await;
     replica.set_installing(true);
@@ -292,13 +286,30 @@ pub(super) async fn install(
     let installed = stores.blocking.call_in_background(move || {
         let (replica, stores) = on_thread;
         // The machine first: if it can't read the records, the old ones are still there.
-        replica.replace(&mut records.iter().cloned(), applied.clone())?;
-        stores.flusher.replace(group, records, &marker)?;
+        replica.replace(&mut for_machine, applied.clone())?;
+        stores.flusher.replace(group, for_store, &marker)?;
         replica.set_durable(&applied);
         replica.set_installing(false);
         io::Result::Ok(())
     });
     installed.await.ok_or_else(panicked)?
+}
+
+/// The records of the published snapshot, which must be the announced one; blocking.
+fn open_records(
+    store: &dyn SnapshotStore,
+    group: GroupId,
+    announced: &[u8],
+) -> io::Result<impl Iterator<Item = Record> + Send + use<>> {
+    let Some(snapshot) = store.load(group)?.filter(|snapshot| snapshot.info.meta == announced) else {
+        return Err(codec::damaged(format_args!(
+            "{group}: the snapshot differs from the one that the leader announced"
+        )));
+    };
+    // If the records merely ended at an error, a part of them would be stored as the whole. The panic stops the node instead.
+    Ok(snapshot.records.map(move |record| {
+        record.unwrap_or_else(|error| panic!("{group}: the snapshot was verified, but cannot be read again: {error}"))
+    }))
 }
 
 /// Copies another node's published file.

@@ -10,7 +10,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::faults::{Faults, Unsynced};
-use crate::{GroupId, Record, SnapshotInfo, SnapshotInstall, SnapshotReader, SnapshotStore, snapshot_format};
+use crate::{
+    GroupId, LoadedSnapshot, Record, SnapshotInfo, SnapshotInstall, SnapshotReader, SnapshotStore, snapshot_format,
+};
 
 #[derive(Default)]
 struct Disk {
@@ -152,9 +154,10 @@ impl SnapshotStore for MemorySnapshots {
         snapshot_format::read_info(&mut Cursor::new(&file), file.len() as u64, group).map(Some)
     }
 
-    fn load(&self, group: GroupId, each: &mut dyn FnMut(Record)) -> io::Result<Option<SnapshotInfo>> {
+    fn load(&self, group: GroupId) -> io::Result<Option<LoadedSnapshot>> {
         let Some(file) = self.file(group)? else { return Ok(None) };
-        snapshot_format::load(&mut Cursor::new(&file), file.len() as u64, group, each).map(Some)
+        let size_bytes = file.len() as u64;
+        snapshot_format::load(Cursor::new(file), size_bytes, group).map(Some)
     }
 
     fn open_reader(&self, group: GroupId) -> io::Result<Option<Box<dyn SnapshotReader>>> {

@@ -234,7 +234,7 @@ async fn stores_that_were_open_in_a_crash_or_a_wipe_fail_for_ever_and_reach_no_d
         assert!(state.replace(G1, &mut std::iter::empty(), b"m").is_err());
         assert!(state.applied(G1).is_err() && state.load(G1, &mut |_| ()).is_err() && state.close().is_err());
         assert!(publish(&snapshots, b"new").is_err() && snapshots.remove_group(G1).is_err());
-        assert!(snapshots.current(G1).is_err() && snapshots.load(G1, &mut |_| ()).is_err());
+        assert!(snapshots.current(G1).is_err() && snapshots.load(G1).is_err());
         assert!(snapshots.open_reader(G1).is_err() && reader.read_chunk(0, 1).is_err());
         assert!(install.write_chunk(b"more").is_err() && install.publish().is_err());
 

@@ -183,7 +183,7 @@ fn a_flipped_bit_anywhere_is_invalid_data_before_the_first_record(disk: &dyn Dis
     let size_bytes = store.publish(G1, b"meta", &mut three()).unwrap().size_bytes as usize;
     for offset in 0..size_bytes {
         disk.flip_bit(G1, offset);
-        let outcome = store.load(G1, &mut |_| panic!("a record of a damaged snapshot"));
+        let outcome = store.load(G1);
         assert_eq!(kind(outcome), Some(io::ErrorKind::InvalidData), "byte {offset}");
         if let Ok(info) = store.current(G1) {
             assert_eq!(info.unwrap().meta, b"meta"[..], "a flipped bit in the header went unseen");

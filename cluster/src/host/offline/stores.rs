@@ -62,10 +62,8 @@ impl StoppedStores {
 
     /// Returns the log position and the records of a group's snapshot. Both are empty if there is no snapshot.
     pub(crate) fn read_snapshot(&self, group: GroupId) -> io::Result<(Applied, Vec<Record>)> {
-        let mut records = Vec::new();
-        let snapshot = self.snapshots.load(group, &mut |record| records.push(record))?;
-        let applied = snapshot.map(|info| codec::decode_applied(info.meta)).transpose()?;
-        Ok((applied.unwrap_or_default(), records))
+        let Some(snapshot) = self.snapshots.load(group)? else { return Ok(Default::default()) };
+        Ok((codec::decode_applied(snapshot.info.meta)?, snapshot.records.collect::<io::Result<_>>()?))
     }
 
     /// Applies the log to a machine that is at the position `applied`. Returns the machine's new position.

@@ -36,8 +36,8 @@ pub(crate) fn publish(snapshots: &dyn SnapshotStore, meta: &'static [u8]) -> io:
 }
 
 pub(crate) fn published(snapshots: &dyn SnapshotStore) -> Option<Vec<u8>> {
-    let mut values = Vec::new();
-    let info = snapshots.load(G1, &mut |record| values.push(record.value)).unwrap()?;
+    let andante_storage::LoadedSnapshot { info, records } = snapshots.load(G1).unwrap()?;
+    let values = Vec::from_iter(records.map(|record| record.unwrap().value));
     assert_eq!(values, [info.meta.to_vec()], "meta and records are of one snapshot");
     Some(info.meta.to_vec())
 }

@@ -22,10 +22,8 @@ pub(crate) fn publish(store: &dyn SnapshotStore, group: GroupId, seed: u8) {
 
 /// Meta data and records of a group's snapshot.
 pub(crate) fn load(store: &dyn SnapshotStore, group: GroupId) -> io::Result<Option<(Vec<u8>, Vec<Record>)>> {
-    let mut records = Vec::new();
-    let info = store.load(group, &mut |record| records.push(record))?;
-    assert!(info.is_some() || records.is_empty());
-    Ok(info.map(|info| (info.meta.to_vec(), records)))
+    let Some(snapshot) = store.load(group)? else { return Ok(None) };
+    Ok(Some((snapshot.info.meta.to_vec(), snapshot.records.collect::<io::Result<_>>()?)))
 }
 
 pub(crate) fn expect(store: &dyn SnapshotStore, group: GroupId, seed: u8) {
