@@ -1,5 +1,7 @@
 //! The attempts of one call: which node gets the next one, how long it may take, and when the call ends.
 
+mod slates;
+
 use std::{any::Any, pin::Pin, sync::Arc, time::Duration};
 
 use andante_env::Backoff;
@@ -34,11 +36,13 @@ pub(super) struct Route<'a> {
     pub(super) time_left: Duration,
     /// The nodes at which an earlier call has failed.
     failed: Tried,
+    /// Whether an earlier call has been answered.
+    is_begun: bool,
 }
 
 impl<'a> Route<'a> {
     pub(super) fn new(listener_id: Option<&'a str>, deadline: Duration) -> Self {
-        Self { listener_id, time_left: deadline, failed: Tried::default() }
+        Self { listener_id, time_left: deadline, failed: Tried::default(), is_begun: false }
     }
 }
 
@@ -133,22 +137,19 @@ impl Client {
         route: &mut Route<'_>,
         send: &(dyn Fn(Service, Request<()>) -> Sent<'a> + Sync),
     ) -> Result<AnyAnswer, CallError> {
-        if kind.serves_listener() {
-            self.shared.budget.earn();
-        }
         let mut attempts = Attempts::new(self, kind, route.time_left);
         attempts.listener_id = route.listener_id;
         attempts.tried = route.failed;
+        if kind.serves_listener() {
+            self.shared.budget.earn();
+            return attempts.until_slate(route, send).await;
+        }
         loop {
             match attempts.attempt_within(attempts.usual_limit(), Box::new(|service, empty| send(service, empty))).await
             {
-                Ok(answer) => {
-                    route.time_left = attempts.time_left();
-                    return Ok(answer);
-                }
+                Ok(answer) => return Ok(answer),
                 Err((failure, status)) => attempts.wait_to_retry(failure, status).await?,
             }
-            route.failed = attempts.tried;
         }
     }
 }
@@ -215,12 +216,18 @@ impl<'a> Attempts<'a> {
     async fn attempt_within(&mut self, limit: Duration, send: SendOnce<'_>) -> Result<AnyAnswer, (Failure, Status)> {
         self.client.check_headers().map_err(|refusal| (Failure::Final, refusal))?;
         let (endpoint, limit) = self.begin(limit).await?;
+        let call = endpoint.begin(self.kind != Kind::Patient);
+        let sent = send(endpoint.service.clone(), self.request(limit));
+        let reply = timeout_at(Instant::now() + limit, sent).await.ok();
+        self.record(&call, limit, reply)
+    }
+
+    /// The request of an attempt, without its message.
+    fn request(&self, limit: Duration) -> Request<()> {
         let mut request = Request::new(());
         request.metadata_mut().clone_from(&self.client.headers);
         request.set_timeout(limit);
-        let call = endpoint.begin(self.kind != Kind::Patient);
-        let sent = send(endpoint.service.clone(), request);
-        self.finish(&endpoint, call, limit, sent).await
+        request
     }
 
     /// Picks the node of the next attempt, and returns it with the attempt's time limit.
@@ -243,21 +250,17 @@ impl<'a> Attempts<'a> {
         Ok((endpoint, limit))
     }
 
-    /// Waits for the answer, and records how the attempt has ended.
-    async fn finish(
+    /// Records how an attempt has ended. It has no `reply` if none came within its `limit`.
+    fn record(
         &mut self,
-        endpoint: &Endpoint,
-        call: InFlight<'_>,
+        call: &InFlight,
         limit: Duration,
-        sent: Sent<'_>,
+        reply: Option<Result<Response<AnyAnswer>, Status>>,
     ) -> Result<AnyAnswer, (Failure, Status)> {
-        let answered = async {
-            let answer = sent.await;
-            endpoint.check_cluster(answer.as_ref().map_or_else(Status::metadata, Response::metadata))?;
-            answer
-        };
-        match timeout_at(Instant::now() + limit, answered).await {
-            Ok(Ok(answer)) => {
+        let Some(reply) = reply else { return Err(self.timed_out(call, limit)) };
+        let checked = call.endpoint.check_cluster(reply.as_ref().map_or_else(Status::metadata, Response::metadata));
+        match checked.and(reply) {
+            Ok(answer) => {
                 // The time that a slate waits for an allowance, or a report for others, says nothing about the node's load.
                 if matches!(self.kind, Kind::Building | Kind::Patient) {
                     call.end_unmeasured();
@@ -267,12 +270,13 @@ impl<'a> Attempts<'a> {
                 self.reached = true;
                 Ok(answer.into_inner())
             }
-            Ok(Err(status)) if !is_timeout(&status) => Err(self.failed(endpoint, call, status)),
-            Ok(Err(_)) | Err(_) => Err(self.timed_out(endpoint, call, limit)),
+            Err(status) if is_timeout(&status) => Err(self.timed_out(call, limit)),
+            Err(status) => Err(self.failed(call, status)),
         }
     }
 
-    fn failed(&mut self, endpoint: &Endpoint, call: InFlight<'_>, status: Status) -> (Failure, Status) {
+    fn failed(&mut self, call: &InFlight, status: Status) -> (Failure, Status) {
+        let endpoint = &call.endpoint;
         let failure = Failure::of(&status);
         // A node or a proxy may have rejected the caller's headers. The health watch notices a broken connection.
         if failure != Failure::Unknown(None) || self.client.headers.is_empty() {
@@ -295,7 +299,7 @@ impl<'a> Attempts<'a> {
         (failure, status)
     }
 
-    fn timed_out(&mut self, endpoint: &Endpoint, call: InFlight<'_>, limit: Duration) -> (Failure, Status) {
+    fn timed_out(&mut self, call: &InFlight, limit: Duration) -> (Failure, Status) {
         let failure = Failure::Unknown(None);
         if self.deadline < ATTEMPT_MIN {
             call.end_early();
@@ -304,7 +308,7 @@ impl<'a> Attempts<'a> {
         }
         self.reached = true;
         self.maybe_done = true;
-        let text = format!("{} gave no answer within {} ms", endpoint.url, limit.as_millis());
+        let text = format!("{} gave no answer within {} ms", call.endpoint.url, limit.as_millis());
         (failure, Status::deadline_exceeded(text))
     }
 

@@ -93,6 +93,7 @@ mod reversal;
 mod scored_slate;
 mod slate;
 mod slate_calls;
+mod throttle;
 mod track;
 mod with_history;
 

@@ -14,7 +14,7 @@ use andante_env::Opaque;
 use parking_lot::Mutex;
 use tonic::{Code, metadata::MetadataMap};
 
-use super::{CallError, Client, Deadlines, Shared};
+use super::{CallError, Client, Deadlines, Shared, retry::is_overloaded};
 
 /// The pause between two rounds of probes. It bounds the load on a cluster that is recovering.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
@@ -60,6 +60,7 @@ impl Client {
         let reply = call.await;
         match &reply {
             Ok(_) => self.record_answer(),
+            Err(error) if error.status().is_some_and(is_overloaded) => self.record_answer(),
             Err(error) => self.record_failure(error, slate, deadline),
         }
         reply
@@ -157,7 +158,7 @@ impl Probe {
             Ok(_) => false,
             // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
             Err(CallError::Refused(status)) => status.code() == Code::Unimplemented,
-            Err(_) => true,
+            Err(error) => !error.status().is_some_and(is_overloaded),
         }
     }
 }

@@ -26,6 +26,7 @@ use super::{
     config::ADDRESSES_MAX,
     home::{Home, OtherCluster},
     retry::{Failure, RETRY},
+    throttle::Throttle,
 };
 
 /// The configured addresses, and as many that were found behind their names.
@@ -50,6 +51,7 @@ pub(super) struct Endpoint {
     rng: Arc<dyn Rng>,
     in_flight: AtomicU32,
     latency: Mutex<Latency>,
+    pub(super) throttle: Mutex<Throttle>,
     /// The node finishes its calls and accepts no new ones.
     draining: AtomicBool,
     /// The watch of the node's health broke, and the node has not reported since that it serves.
@@ -73,13 +75,13 @@ struct Latency {
 }
 
 /// A call in flight.
-pub(super) struct InFlight<'a> {
-    endpoint: &'a Endpoint,
+pub(super) struct InFlight {
+    pub(super) endpoint: Arc<Endpoint>,
     begun_micros: u64,
     is_load: bool,
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for InFlight {
     fn drop(&mut self) {
         self.endpoint.in_flight.fetch_sub(self.is_load.into(), Ordering::Relaxed);
     }
@@ -105,6 +107,7 @@ impl Endpoint {
             rng,
             in_flight: AtomicU32::new(0),
             latency: Mutex::default(),
+            throttle: Mutex::default(),
             draining: AtomicBool::new(false),
             unconfirmed: AtomicBool::new(false),
             unheard: AtomicBool::new(false),
@@ -116,9 +119,9 @@ impl Endpoint {
     }
 
     /// Begins a call. If it `is_load`, it counts as in flight until the result is dropped.
-    pub(super) fn begin(&self, is_load: bool) -> InFlight<'_> {
+    pub(super) fn begin(self: &Arc<Self>, is_load: bool) -> InFlight {
         self.in_flight.fetch_add(is_load.into(), Ordering::Relaxed);
-        InFlight { endpoint: self, begun_micros: self.clock.monotonic_micros(), is_load }
+        InFlight { endpoint: Arc::clone(self), begun_micros: self.clock.monotonic_micros(), is_load }
     }
 
     /// Whether the node belonged to another cluster when it answered last.
@@ -234,21 +237,21 @@ impl Latency {
     }
 }
 
-impl InFlight<'_> {
+impl InFlight {
     /// Notes that the call succeeded, without counting its latency.
-    pub(super) fn end_unmeasured(self) {
+    pub(super) fn end_unmeasured(&self) {
         self.endpoint.mark_answering();
     }
 
     /// Notes that the caller gave up sooner than a healthy node has to answer. Only the call's latency counts.
-    pub(super) fn end_early(self) {
+    pub(super) fn end_early(&self) {
         let now = self.endpoint.clock.monotonic_micros();
         self.endpoint.latency.lock().add(now.saturating_sub(self.begun_micros) as f64, now);
     }
 
     /// Notes the call's result. `timed_out`: there was no answer.
-    pub(super) fn end(self, failure: Option<Failure>, timed_out: bool) {
-        let endpoint = self.endpoint;
+    pub(super) fn end(&self, failure: Option<Failure>, timed_out: bool) {
+        let endpoint = &self.endpoint;
         let now = endpoint.clock.monotonic_micros();
         if failure.is_none() || timed_out {
             endpoint.latency.lock().add(now.saturating_sub(self.begun_micros) as f64, now);
@@ -526,6 +529,7 @@ mod tests {
         let call = endpoints(&pool)[0].begin(true);
         clock.0.fetch_add(50_000, Ordering::Relaxed);
         call.end(None, false);
+        drop(call);
         assert_eq!(picks(&pool), ["node-1"], "50 ms are more than no latency");
         clock.0.fetch_add(120_000_000, Ordering::Relaxed);
         assert_eq!(picks(&pool).len(), 2, "but they decay");

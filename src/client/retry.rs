@@ -7,7 +7,7 @@
 //! | campaign writes: one effect per request id | retry | retry | retry after its delay | retry | no |
 //! | writes without a request id | retry | retry | retry after its delay | no | no |
 //!
-//! A campaign that one node has no room for is sent to each of the others once.
+//! A call for a slate is never repeated after `OVERLOADED`. A campaign that one node has no room for is sent to each of the others once.
 
 use std::{error::Error, io, iter::successors, time::Duration};
 
@@ -124,6 +124,11 @@ impl Failure {
     pub(super) fn maybe_done(self) -> bool {
         matches!(self, Self::Unknown(_))
     }
+}
+
+/// Whether a node has refused a call for lack of time or room, or the client has skipped it for that reason.
+pub(super) fn is_overloaded(status: &Status) -> bool {
+    status.code() == Code::ResourceExhausted && matches!(Failure::of(status), Failure::Busy(_))
 }
 
 /// The causes of a status, the most specific one last.

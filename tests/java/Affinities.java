@@ -28,6 +28,8 @@ final class Affinities {
     /** The addresses of the nodes that have got a call, in order. */
     private final List<String> called = new CopyOnWriteArrayList<>();
     private volatile String failing = "";
+    private volatile Status failure = Status.UNAVAILABLE;
+    private volatile String frozen = "";
 
     static void check() throws Exception {
         try (Prepared first = new Prepared(); Prepared second = new Prepared()) {
@@ -66,6 +68,25 @@ final class Affinities {
         client.buildSlateAsync(request("anna"), 1, HoldOut.NONE, DEADLINE).join();
         Retries.check(built(client, "anna"), IntStream.of(0, 1, 1, 0, 1, 0, 1).mapToObj(order::get).toList());
         failing = "";
+        // Another node answers for a frozen one.
+        frozen = order.get(0);
+        Retries.check(client.buildSlate(request("anna"), 1, HoldOut.NONE, Duration.ofSeconds(6)).error().isEmpty(), true);
+        Retries.check(called.subList(0, 2), order.subList(0, 2));
+        frozen = "";
+        called.clear();
+        // An overloaded node gets no retry, and fewer calls until it has recovered.
+        failing = order.get(0);
+        failure = Status.RESOURCE_EXHAUSTED.withDescription("OVERLOADED");
+        for (int i = 0; i < 100; i++) {
+            Status status = client.buildSlate(request("anna"), 1, HoldOut.NONE, DEADLINE).error().orElseThrow().getStatus();
+            Retries.check(status.getCode(), Status.Code.RESOURCE_EXHAUSTED);
+        }
+        Retries.check(Set.copyOf(called), Set.of(failing));
+        Retries.check(called.size() < 50, true);
+        failing = "";
+        Callers.until(() -> IntStream.range(0, 100)
+            .allMatch(i -> client.buildSlate(request("anna"), 1, HoldOut.NONE, DEADLINE).error().isEmpty()));
+        called.clear();
         // Only the listeners of a dead node move.
         nodes.get(2).close();
         for (String listener : LISTENERS) {
@@ -76,7 +97,10 @@ final class Affinities {
     private Object answer(String address, Object request) {
         called.add(address);
         if (address.equals(failing)) {
-            return Status.UNAVAILABLE;
+            return failure;
+        }
+        if (address.equals(frozen)) {
+            return Prepared.SILENCE;
         }
         if (request instanceof GetScoresRequest) {
             return GetScoresResponse.getDefaultInstance();

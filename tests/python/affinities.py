@@ -1,11 +1,13 @@
 """Which node gets the calls for a listener's slates."""
 
 import hashlib
+import threading
 import time
 from collections import Counter
 from typing import Any
 
-from mocks import DEADLINE_S, LOST, Asyncio, Blocking, Prepared, slate_reply
+import grpc
+from mocks import DEADLINE_S, LOST, Asyncio, Blocking, Prepared, Refusal, slate_reply, until_cancelled
 
 WHERE = {"surface": "radio", "market": "SE", "deadline_s": DEADLINE_S}
 LISTENERS = [f"listener-{number}" for number in range(90)]
@@ -49,6 +51,40 @@ class Affinities(Blocking):
         self.nodes[second].answers = self.nodes[third].answers = [LOST]
         self.assertIsNone(self.andante.build_slate({"a": 1}, 1, listener_id="anna", **WHERE).error)
         self.assertEqual(self.calls(), {first: 2, second: 1, third: 1})
+
+    def test_an_overloaded_node_gets_no_retry_and_ever_fewer_calls(self) -> None:
+        self.set_constant("andante.throttle.DOUBLING_S", 1e9)
+        first = preferred(self.nodes, "anna")[0]
+        self.nodes[first].answers = [Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED")]
+        slates = [self.andante.build_slate({"a": 1}, 1, listener_id="anna", **WHERE) for _ in range(100)]
+        self.assertEqual({(slate.error.reason, *slate.tracks) for slate in slates}, {("OVERLOADED", "a")})
+        self.assertEqual(self.calls(), {first: 6})
+
+    def test_a_silent_node_is_not_cancelled_when_another_one_is_asked(self) -> None:
+        self.set_constant("andante.race.SHARE_OF_A_TRY", 0)
+        first, *others = preferred(self.nodes, "anna")
+        other_is_asked = threading.Event()
+
+        def answer_late(request: Any, context: Any) -> Any:
+            other_is_asked.wait(DEADLINE_S)
+            return slate_reply(request, context)
+
+        def stay_silent(request: Any, context: Any) -> Any:
+            other_is_asked.set()
+            return until_cancelled(request, context)
+
+        self.nodes[first].answers = [answer_late]
+        for other in others:
+            self.nodes[other].answers = [stay_silent]
+        self.assertIsNone(self.andante.build_slate({"a": 1}, 1, listener_id="anna", **WHERE).error)
+        self.assertEqual(self.calls()[first], 1)
+
+    def test_another_node_answers_for_a_frozen_one(self) -> None:
+        self.set_constant("andante.race.SHARE_OF_A_TRY", 0)
+        first, second, _ = preferred(self.nodes, "anna")
+        self.nodes[first].answers = [until_cancelled]
+        self.assertIsNone(self.andante.build_slate({"a": 1}, 1, listener_id="anna", **WHERE).error)
+        self.assertEqual(self.calls()[second], 1)
 
     def test_only_the_listeners_of_a_dead_node_move(self) -> None:
         dead, *living = self.nodes

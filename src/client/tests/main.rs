@@ -5,6 +5,7 @@ mod callers;
 mod histories;
 mod hold_outs;
 mod outages;
+mod overload;
 mod own_slates;
 mod reversals;
 mod scored_slates;
@@ -122,7 +123,6 @@ async fn which_answer_is_retried_for_which_call() {
     let table = [
         (unavailable(), true),
         (refusal(Code::Unavailable, reason::DRAINING), true),
-        (refusal(Code::ResourceExhausted, reason::OVERLOADED), true),
         (refusal(Code::Unknown, reason::UNKNOWN_FATE), true),
         (refusal(Code::Internal, reason::INTERNAL), true),
         (Status::unavailable("no words of ours"), true),
@@ -147,6 +147,16 @@ async fn which_answer_is_retried_for_which_call() {
         node.report(Err(status.clone()));
         assert_eq!(client.report(vec![event(1)]).await.is_ok(), again, "{status:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_and_a_read_are_repeated_after_an_overloaded_node_has_refused_them() {
+    let node = Scripted::start().await;
+    let client = client(&[&node]);
+    let overloaded = refusal(Code::ResourceExhausted, reason::OVERLOADED);
+    node.info(overloaded.clone());
+    node.report(Err(overloaded));
+    assert!(client.server_info().await.is_ok() && client.report(vec![event(1)]).await.is_ok());
 }
 
 /// With this clock, a client measures the same latency for all nodes.

@@ -52,6 +52,7 @@ type ReportScreen = Box<dyn Fn(&[v1::OutcomeEvent]) -> Option<Status> + Send>;
 struct State {
     report_screen: Option<ReportScreen>,
     screen: Option<Screen>,
+    slate_delay: Duration,
     seen: Seen,
     scores: VecDeque<Answer<v1::GetScoresResponse>>,
     finishes: VecDeque<Answer<v1::FinishSlateResponse>>,
@@ -144,6 +145,10 @@ impl Scripted {
         self.state.lock().unwrap().report_screen = Some(Box::new(screen));
     }
 
+    pub(crate) fn delay_slates(&self, delay: Duration) {
+        self.state.lock().unwrap().slate_delay = delay;
+    }
+
     /// Scores and slates are never answered.
     pub(crate) fn ignore_scores(&self) {
         *self.silent.lock().unwrap() = true;
@@ -203,6 +208,10 @@ impl Handlers {
         }
         if *self.silent.lock().unwrap() {
             std::future::pending::<()>().await;
+        }
+        let delay = self.state.lock().unwrap().slate_delay;
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
         }
         Ok(())
     }

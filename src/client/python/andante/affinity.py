@@ -17,6 +17,8 @@ class Affinity:
         self._listener_id = listener_id
         self._chosen = ""
         self._failed: set[str] = set()
+        # Whether a call for this slate has been answered. Skipping the next one would waste it.
+        self.is_begun = False
 
     def choose(self, addresses: Collection[str]) -> str:
         """Returns the address with the highest hash among those that have not failed. If all have, it starts over."""
@@ -25,6 +27,10 @@ class Affinity:
         untried = [address for address in addresses if address not in self._failed]
         self._chosen = max(untried, key=lambda address: listener_hash(self._listener_id, address))
         return self._chosen
+
+    def has_another(self, addresses: Collection[str]) -> bool:
+        """Returns whether one of these addresses is neither the latest choice nor has failed."""
+        return any(address != self._chosen and address not in self._failed for address in addresses)
 
     def record_failure(self) -> None:
         """Notes that the attempt on the latest choice has failed."""

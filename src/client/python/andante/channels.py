@@ -102,6 +102,12 @@ class BlockingNodes(Nodes):
     def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None, *, is_direct: bool = False) -> Any:
         return _open(grpc, address, ca_pem, tls_name, is_direct)
 
+    def _begin(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
+        return rpc.future(request, timeout=timeout_s, metadata=metadata)
+
+    async def _reply(self, call: Any) -> tuple[Any, Headers]:
+        return call.result(), call.initial_metadata()
+
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         if not isinstance(rpc, grpc.UnaryStreamMultiCallable):
             sent = iter(request) if isinstance(rpc, grpc.StreamUnaryMultiCallable) else request
@@ -172,10 +178,15 @@ class AsyncNodes(Nodes):
     def _open(self, address: str, ca_pem: bytes | None, tls_name: str | None, *, is_direct: bool = False) -> Any:
         return _open(grpc.aio, address, ca_pem, tls_name, is_direct)
 
+    def _begin(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
+        return rpc(request, timeout=timeout_s, metadata=metadata)
+
+    async def _reply(self, call: Any) -> tuple[Any, Headers]:
+        return await self._unless_closed(call), await call.initial_metadata()
+
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         if not isinstance(rpc, grpc.aio.UnaryStreamMultiCallable):
-            call = rpc(request, timeout=timeout_s, metadata=metadata)
-            return await self._unless_closed(call), await call.initial_metadata()
+            return await self._reply(self._begin(rpc, request, timeout_s, metadata))
 
         stream: Any = rpc(request, metadata=metadata)
 

@@ -20,6 +20,8 @@ from andante.errors import AccessDeniedError, RefusedError, classify
 from andante.headers import Metadata, added_headers
 from andante.home import CLUSTER, Home
 from andante.names import host_of, is_loopback, is_name, is_proxied
+from andante.race import Running, race
+from andante.throttle import SkippedError, Throttle
 from andante.waiting import Monitor
 
 # Picks a method from a channel, for example `lambda node: SlateServiceStub(node).BuildSlate`.
@@ -81,6 +83,7 @@ class Nodes(ABC):
         # The node of each running attempt, and of each stream that the caller still has.
         self._busy: list[Any] = []
         self._streams: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
+        self._throttles: WeakKeyDictionary[Any, Throttle] = WeakKeyDictionary()
         self._created_in = os.getpid()
         self._warned_in = self._created_in
         self._turn = 0
@@ -133,7 +136,12 @@ class Nodes(ABC):
                     self._holders.append((node, added))
             try:
                 metadata = _to(meant, sent + added)
-                answer, headers = await self._send(method(node), request, until - time.monotonic(), metadata)
+                if affinity:
+                    answer, headers = await self._send_slate(node, method, request, until, metadata, affinity)
+                else:
+                    answer, headers = await self._send(method(node), request, until - time.monotonic(), metadata)
+            except SkippedError:
+                raise
             except ValueError:
                 # The node's address has just left its name, and its channel is closed.
                 if self._closed or node in self._all_channels():
@@ -159,6 +167,38 @@ class Nodes(ABC):
                     self._busy.remove(node)
                     if may_be_held:
                         self._holders.remove((node, added))
+
+    async def _send_slate(
+        self, node: Any, method: Method, request: Any, until: float, metadata: Metadata, affinity: Affinity
+    ) -> tuple[Any, Headers]:
+        """Sends a slate unless its node is overloaded. The headers are those of this node, or None."""
+
+        def begin(channel: Any) -> Running:
+            with self._monitor.lock:
+                throttle = self._throttles.get(channel) or self._throttles.setdefault(channel, Throttle())
+            begun_s = throttle.begin(affinity.is_begun)
+            try:
+                return Running(self._begin(method(channel), request, until - begun_s, metadata), throttle, begun_s)
+            except BaseException as error:
+                throttle.end(begun_s, error)
+                raise
+
+        def begin_another() -> Running | None:
+            with self._monitor.lock:
+                usable = self._usable()
+                if not affinity.has_another([self.channels[channel] for channel in usable]):
+                    return None
+                affinity.record_failure()
+                other = self._choose(usable, affinity)
+            # ValueError means that its channel was closed.
+            with suppress(SkippedError, ValueError):
+                return begin(other)
+            return None
+
+        first = begin(node)
+        answered, (answer, headers) = await race(first, begin_another, self._reply, until, type(self._monitor)())
+        affinity.is_begun = True
+        return answer, headers if answered is first else None
 
     def tell_holders(self, method: Method, request: Any, timeout_s: float) -> None:
         """Sends a request to each node that may hold an attempt. It does not wait or retry, and ignores all errors.
@@ -191,6 +231,14 @@ class Nodes(ABC):
     @abstractmethod
     async def _send(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> tuple[Any, Headers]:
         """Sends a request and returns the answer with its headers."""
+
+    @abstractmethod
+    def _begin(self, rpc: Any, request: Any, timeout_s: float, metadata: Metadata) -> Any:
+        """Sends a request with a single reply, and returns the call without waiting for it."""
+
+    @abstractmethod
+    async def _reply(self, call: Any) -> tuple[Any, Headers]:
+        """Returns the answer of such a call, with its headers."""
 
     @abstractmethod
     def _state(self, channel: Any) -> grpc.ChannelConnectivity:

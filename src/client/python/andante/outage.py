@@ -12,6 +12,7 @@ from andante.affinity import Affinity
 from andante.errors import RefusedError, TransientError, UnavailableError
 from andante.headers import Metadata, added_headers, header
 from andante.nodes import Nodes
+from andante.throttle import OVERLOADED
 from andante.v1.score_pb2 import BuildSlateRequest
 
 # The pause between two rounds of probes. It bounds the load on a cluster that is recovering.
@@ -59,6 +60,9 @@ class Outage:
         self, cause: TransientError, request: BuildSlateRequest, deadline_s: float, default_s: float
     ) -> None:
         """Notes a call without an answer, and starts the probes. They get at least the call's default deadline."""
+        if cause.reason == OVERLOADED:
+            self.record_answer()
+            return
         is_small = request.ByteSize() <= ORDINARY_BYTES_MAX
         is_ordinary = not added_headers() and deadline_s >= ORDINARY_DEADLINE_S and is_small
         # The surface or the market may be what makes a request huge.
@@ -97,8 +101,8 @@ class Outage:
                 blocks.enter_context(header(name, value))
             try:
                 await self._build(probe, Affinity(probe.listener_id), deadline_s)
-            except TransientError:
-                return False
+            except TransientError as error:
+                return error.reason == OVERLOADED
             except RefusedError as refusal:
                 return refusal.code() is not grpc.StatusCode.UNIMPLEMENTED
         return True

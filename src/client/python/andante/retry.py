@@ -11,14 +11,12 @@ from typing import Any
 from andante.affinity import Affinity
 from andante.errors import TransientError, UnavailableError, UnknownFateError
 from andante.nodes import LAST_SHARE, Method, Nodes
+from andante.race import SHARE_OF_A_TRY, SHORTEST_TRY_S
+from andante.throttle import OVERLOADED
 
 # The pause between attempts starts at the first value and doubles up to the second. Jitter adds up to 100 %.
 FIRST_PAUSE_S = 0.01
 LONGEST_PAUSE_S = 0.5
-# One attempt gets this share of the remaining time, which leaves time to try another node.
-# It gets at least SHORTEST_TRY_S, so that a reply that is merely slow can still arrive.
-SHARE_OF_A_TRY = 0.5
-SHORTEST_TRY_S = 0.1
 
 
 class Effect(Enum):
@@ -44,7 +42,7 @@ class Deadline:
         return max(0.0, self._until - time.monotonic())
 
     def share_s(self) -> float:
-        """Returns the timeout for one attempt, in seconds."""
+        """Returns a timeout for one attempt, in seconds, which leaves time to try another node."""
         return min(self.left_s(), max(SHORTEST_TRY_S, SHARE_OF_A_TRY * self.left_s()))
 
     async def pause(self, asked_s: float = 0.0) -> bool:
@@ -63,13 +61,19 @@ class Deadline:
 async def repeat(
     nodes: Nodes, method: Method, request: Any, effect: Effect, deadline_s: float, *, affinity: Affinity | None = None
 ) -> Any:
-    """Makes attempts until one is answered or the deadline has passed."""
+    """Makes attempts until one is answered or the deadline has passed.
+
+    An attempt for a slate may take all of the time, and is not repeated if its node is overloaded.
+    """
     deadline = Deadline(nodes, deadline_s)
     maybe_applied = False
     while True:
         try:
-            return await nodes.attempt(method, request, deadline.share_s(), affinity=affinity)
+            timeout_s = deadline.left_s() if affinity else deadline.share_s()
+            return await nodes.attempt(method, request, timeout_s, affinity=affinity)
         except TransientError as error:
+            if affinity and error.reason == OVERLOADED:
+                raise
             maybe_applied |= isinstance(error, UnknownFateError) and effect is not Effect.NONE
             if affinity:
                 affinity.record_failure()

@@ -39,6 +39,7 @@ final class Balancer extends LoadBalancer {
     /** What happens to a call for each node now. It is sent, waits for the connection, or fails. */
     private final Map<SocketAddress, PickResult> picks = new HashMap<>();
     private final Map<SocketAddress, String> addresses = new HashMap<>();
+    private final Map<SocketAddress, Throttle> throttles = new HashMap<>();
     private final AtomicInteger turn = new AtomicInteger(ThreadLocalRandom.current().nextInt());
     private List<InetSocketAddress> usable = List.of();
     /** What happens to an ordinary call while no node is usable. */
@@ -67,6 +68,7 @@ final class Balancer extends LoadBalancer {
             if (!nodes.contains(node)) {
                 connections.remove(node).shutdown();
                 picks.remove(node);
+                throttles.remove(node);
             }
         }
         for (SocketAddress node : nodes) {
@@ -98,6 +100,7 @@ final class Balancer extends LoadBalancer {
         Subchannel connection =
             helper.createSubchannel(CreateSubchannelArgs.newBuilder().setAddresses(new EquivalentAddressGroup(node)).build());
         connections.put(node, connection);
+        throttles.put(node, new Throttle());
         picks.put(node, PickResult.withNoResult());
         connection.start(state -> {
             if (connections.get(node) == connection) {
@@ -141,9 +144,11 @@ final class Balancer extends LoadBalancer {
     private SubchannelPicker picker(List<PickResult> ordinary) {
         Map<SocketAddress, PickResult> byNode = Map.copyOf(picks);
         Map<String, PickResult> readyByAddress = new HashMap<>();
+        Map<String, Throttle> readyThrottles = new HashMap<>();
         for (InetSocketAddress node : usable) {
             if (picks.get(node).getSubchannel() != null) {
                 readyByAddress.put(addresses.get(node), picks.get(node));
+                readyThrottles.put(addresses.get(node), throttles.get(node));
             }
         }
         return new SubchannelPicker() {
@@ -153,9 +158,9 @@ final class Balancer extends LoadBalancer {
                 if (node != null) {
                     return byNode.getOrDefault(node, PickResult.withNoResult());
                 }
-                Affinity affinity = call.getCallOptions().getOption(Affinity.KEY);
-                if (affinity != null && !readyByAddress.isEmpty()) {
-                    return readyByAddress.get(affinity.choose(readyByAddress.keySet()));
+                Affinity.Attempt attempt = call.getCallOptions().getOption(Affinity.KEY);
+                if (attempt != null && !readyByAddress.isEmpty()) {
+                    return attempt.choose(readyThrottles).map(readyByAddress::get).orElse(PickResult.withDrop(Throttle.SKIPPED));
                 }
                 return ordinary.get(Math.floorMod(turn.getAndIncrement(), ordinary.size()));
             }

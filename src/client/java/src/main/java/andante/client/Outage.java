@@ -64,6 +64,10 @@ final class Outage {
     /** Notes a call without an answer, and starts the probes. They get at least the call's default deadline. */
     synchronized void recordFailure(
             Client caller, StatusRuntimeException error, BuildSlateRequest request, Duration deadline) {
+        if (Throttle.isOverloaded(error)) {
+            recordAnswer();
+            return;
+        }
         if (!Client.REPEATED.contains(error.getStatus().getCode())) {
             return;
         }
@@ -139,7 +143,7 @@ final class Outage {
         } catch (StatusRuntimeException e) {
             // A refusal is an answer too. Every node has this method, so UNIMPLEMENTED comes from a proxy.
             Status.Code code = e.getStatus().getCode();
-            return !Client.REPEATED.contains(code) && code != Status.Code.UNIMPLEMENTED;
+            return Throttle.isOverloaded(e) || (!Client.REPEATED.contains(code) && code != Status.Code.UNIMPLEMENTED);
         }
     }
 }

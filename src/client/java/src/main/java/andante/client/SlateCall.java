@@ -3,18 +3,18 @@ package andante.client;
 import andante.v1.BuildSlateRequest;
 import andante.v1.BuildSlateResponse;
 import andante.v1.SlateServiceGrpc;
+import andante.v1.SlateServiceGrpc.SlateServiceFutureStub;
+import com.google.common.util.concurrent.ListenableFuture;
 import io.grpc.Context;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
-import io.grpc.stub.AbstractStub;
-import io.grpc.stub.StreamObserver;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
+import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
 
-/** The calls for one slate, with their attempts. Only the reply that is played can bill, so any may be repeated. */
+/** The calls for one slate. */
 final class SlateCall {
     /** What differs between a sorted slate and a ranker's own one. */
     interface Kind {
@@ -35,7 +35,6 @@ final class SlateCall {
     private final Client client;
     private final Kind kind;
     private final Affinity affinity;
-    private final CompletableFuture<Slate> result = new CompletableFuture<>();
 
     SlateCall(Client client, Kind kind, HoldOut holdOut) {
         this.client = client;
@@ -57,20 +56,22 @@ final class SlateCall {
     }
 
     /** Calls any method for this slate on this thread. Throws if the cluster is down, or the last attempt fails. */
-    <A> A send(Function<SlateServiceGrpc.SlateServiceBlockingStub, A> method, Duration deadline) {
+    <A> A send(Function<SlateServiceFutureStub, ListenableFuture<A>> method, Duration deadline) {
         client.outage.check(client);
-        Time left = new Time(deadline);
-        while (true) {
-            try {
-                A reply = method.apply(forAttempt(SlateServiceGrpc.newBlockingStub(client.channel()), left));
-                client.outage.recordAnswer();
-                return reply;
-            } catch (StatusRuntimeException e) {
-                affinity.recordFailure();
-                if (!mayRepeat(e) || !left.pause()) {
-                    throw failed(e, deadline);
-                }
-            }
+        // None of the caller's code runs when the reply comes, so it needs no further thread.
+        SlateServiceFutureStub stub = SlateServiceGrpc.newFutureStub(client.channel()).withExecutor(Runnable::run);
+        Attempts<A> attempts = new Attempts<>(stub, method, affinity, deadline);
+        attempts.begin();
+        try {
+            A reply = attempts.result.get();
+            client.outage.recordAnswer();
+            return reply;
+        } catch (ExecutionException e) {
+            throw failed((StatusRuntimeException) e.getCause(), deadline);
+        } catch (InterruptedException e) {
+            attempts.result.cancel(true);
+            Thread.currentThread().interrupt();
+            throw Status.CANCELLED.withDescription("the thread was interrupted").withCause(e).asRuntimeException();
         }
     }
 
@@ -81,62 +82,20 @@ final class SlateCall {
         }
         try {
             client.outage.check(client);
-            attempt(deadline, new Time(deadline));
         } catch (StatusRuntimeException e) {
-            result.complete(withoutPromotion(e));
+            return CompletableFuture.completedFuture(withoutPromotion(e));
         }
-        return result;
-    }
-
-    private <S extends AbstractStub<S>> S forAttempt(S stub, Time left) {
-        return stub.withWaitForReady()
-            .withOption(Affinity.KEY, affinity)
-            .withDeadlineAfter(left.shareMs(), TimeUnit.MILLISECONDS);
-    }
-
-    private void attempt(Duration deadline, Time left) {
-        forAttempt(SlateServiceGrpc.newStub(client.channel()), left)
-            .buildSlate(request.orElseThrow(), new StreamObserver<>() {
-                @Override
-                public void onNext(BuildSlateResponse reply) {
-                    client.outage.recordAnswer();
-                    result.complete(answered(reply));
-                }
-
-                @Override
-                public void onError(Throwable cause) {
-                    Status status = Status.fromThrowable(cause);
-                    afterFailure(status.asRuntimeException(Status.trailersFromThrowable(cause)), deadline, left);
-                }
-
-                @Override
-                public void onCompleted() {
-                    if (!result.isDone()) {
-                        onError(Status.INTERNAL.withDescription("the reply has no message").asRuntimeException());
-                    }
-                }
-            });
-    }
-
-    private void afterFailure(StatusRuntimeException error, Duration deadline, Time left) {
-        if (result.isDone()) {
-            return;
-        }
-        affinity.recordFailure();
-        long pauseMs = mayRepeat(error) ? left.nextPauseMs() : -1;
-        if (pauseMs >= 0) {
-            Runnable again = Context.current().wrap(() -> attempt(deadline, left));
-            CompletableFuture.delayedExecutor(pauseMs, TimeUnit.MILLISECONDS, Runnable::run).execute(again);
-        } else {
-            result.complete(withoutPromotion(failed(error, deadline)));
-        }
-    }
-
-    /** A call that its own caller has cancelled is not repeated. */
-    private static boolean mayRepeat(StatusRuntimeException error) {
-        return Client.REPEATED.contains(error.getStatus().getCode())
-            && !Context.current().isCancelled()
-            && !Thread.currentThread().isInterrupted();
+        Attempts<BuildSlateResponse> attempts = new Attempts<>(
+            SlateServiceGrpc.newFutureStub(client.channel()), stub -> stub.buildSlate(request.get()), affinity, deadline);
+        CompletableFuture<Slate> slate = attempts.result.handleAsync((reply, error) -> {
+            if (error != null) {
+                return withoutPromotion(failed((StatusRuntimeException) error, deadline));
+            }
+            client.outage.recordAnswer();
+            return answered(reply);
+        }, Context.current().fixedContextExecutor(Runnable::run));
+        attempts.begin();
+        return slate;
     }
 
     private Slate answered(BuildSlateResponse reply) {

@@ -13,7 +13,7 @@ final class Time {
     /** An attempt gets at least this long, so that a reply that is merely slow can still arrive. */
     private static final long SHORTEST_TRY_MS = 100;
 
-    private final Deadline until;
+    final Deadline until;
     /** A tenth of the deadline. No retry starts when less time than this remains. */
     private final long lastMs;
     private long pauseMs = FIRST_PAUSE_MS;
