@@ -76,6 +76,8 @@ pub struct LocalShard {
     /// Answers that count only once this node has followed the log as far as the leader had. Before that, the node may
     /// not know that a campaign was paused.
     answers: Mutex<VecDeque<Answer>>,
+    /// One of those answers has waited in vain for [`LEADER_SILENCE_MS`].
+    has_stalled: AtomicBool,
     /// The campaigns whose cells the next tick polls.
     woken: Mutex<Vec<u64>>,
     /// The monotonic time and the campaign of each cell's timer.
@@ -111,6 +113,7 @@ impl LocalShard {
             hosts_actors: AtomicBool::new(false),
             until_ms: AtomicU64::new(0),
             answers: Mutex::default(),
+            has_stalled: AtomicBool::new(false),
             woken: Mutex::default(),
             timers: Mutex::default(),
             quarantined: Mutex::default(),
@@ -167,8 +170,14 @@ impl LocalShard {
         let mut answers = self.answers.lock();
         while answers.front().is_some_and(|answer| answer.called_ms + LEADER_SILENCE_MS <= called_ms) {
             answers.pop_front();
+            self.has_stalled.store(true, Ordering::Relaxed);
         }
         answers.push_back(Answer { called_ms, applied_index });
+    }
+
+    /// Whether this node has stayed behind the leader's log for [`LEADER_SILENCE_MS`], and has not caught up since.
+    pub fn has_stalled(&self) -> bool {
+        self.has_stalled.load(Ordering::Relaxed)
     }
 
     /// Whether answers wait until this node has followed the log.
@@ -183,6 +192,7 @@ impl LocalShard {
         {
             // If this node has become leader meanwhile, its time is already later than any other.
             self.until_ms.fetch_max(called_ms + LEADER_SILENCE_MS, Ordering::AcqRel);
+            self.has_stalled.store(false, Ordering::Relaxed);
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! A shard with a local replica is in sync once that replica has passed a ReadIndex; from then on each apply feeds the
 //! catalog. For other shards this node follows a replica on another node: first a snapshot, then changes. After a gap,
-//! or when the connection breaks, it starts again with a snapshot. It refuses a snapshot that is older than its catalog,
-//! because that would undo edits and pauses while the cells may still issue tokens.
+//! when the connection breaks or when that replica stalls, it starts again with a snapshot. It refuses a snapshot that is
+//! older than its catalog, because that would undo edits and pauses while the cells may still issue tokens.
 
 use std::sync::Arc;
 
@@ -118,13 +118,17 @@ async fn follow_remote(topology: &Topology, shard: ShardId) {
     }
     let mut backoff = RETRY;
     let mut last_in_sync = Instant::now();
-    for attempt in 0..usize::MAX {
-        if let Some(node) = replica_to_follow(topology, shard, attempt)
-            && follow_replica(topology, shard, node).await
-        {
+    let mut attempt = 0;
+    loop {
+        let ended = match replica_to_follow(topology, shard, attempt) {
+            Some(node) => follow_replica(topology, shard, node).await,
+            None => Ended::Failed,
+        };
+        if ended != Ended::Failed {
             backoff.reset();
             last_in_sync = Instant::now();
         }
+        attempt = if ended == Ended::Stalled { 0 } else { attempt + 1 };
         if last_in_sync.elapsed() >= STALE_AFTER && topology.catalog.is_in_sync(shard) {
             tracing::warn!(%shard, "no replica of the shard can be followed: score replies name the shard as missing");
             topology.catalog.set_stale(shard);
@@ -144,15 +148,29 @@ fn replica_to_follow(topology: &Topology, shard: ShardId, attempt: usize) -> Opt
     (!others.is_empty()).then(|| others[attempt % others.len()])
 }
 
-/// Follows one replica until the watch ends. Returns whether the catalog got in sync.
-async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bool {
+/// How a watch has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ended {
+    /// The catalog did not get in sync.
+    Failed,
+    /// It was in sync until the watch broke.
+    Broken,
+    /// The replica still answers, but stays behind its leader. Its disk may hang.
+    Stalled,
+}
+
+/// Follows one replica until the watch ends.
+async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> Ended {
     let mut follower = Follower::after(topology.catalog.index(shard));
     let request = WatchCatalogRequest { shard: shard.0, node_id: topology.me };
-    let Ok(mut stream) = topology.links.watch(node, request, Instant::now() + TRY_TIMEOUT).await else { return false };
-    let Some(local) = topology.shards.get(shard).map(|here| here.local.clone()) else { return false };
+    let Ok(mut stream) = topology.links.watch(node, request, Instant::now() + TRY_TIMEOUT).await else {
+        return Ended::Failed;
+    };
+    let Some(local) = topology.shards.get(shard).map(|here| here.local.clone()) else { return Ended::Failed };
     let mut open = topology.watching.open(shard, node);
     let catalog = &topology.catalog;
-    let mut in_sync = false;
+    let mut ended = Ended::Failed;
+    let begun = Instant::now();
     const { assert!(SILENCE_MAX.as_millis() > CALL_LASTS.as_millis() + 2 * WATCH_HEARTBEAT.as_millis()) };
     let mut silent_at = Instant::now() + SILENCE_MAX;
     loop {
@@ -171,7 +189,7 @@ async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bo
                         catalog.replace_remote(&local, campaigns).await;
                         catalog.set_in_sync(shard);
                         topology.shard_synced();
-                        in_sync = true;
+                        ended = Ended::Broken;
                     }
                     Received::Change(change) => catalog.change_remote(&local, change),
                     Received::Gap | Received::Outdated => break,
@@ -194,8 +212,13 @@ async fn follow_replica(topology: &Topology, shard: ShardId, node: NodeId) -> bo
         if catalog.needs_snapshot(shard) {
             break;
         }
+        // A new watch gets time to make up for the stall of the previous one.
+        if local.has_stalled() && begun.elapsed() >= SILENCE_MAX && topology.shards.leader(shard) != Some(node) {
+            tracing::warn!(%shard, node, "the followed replica stays behind its leader, so this node leaves it");
+            return Ended::Stalled;
+        }
     }
-    in_sync
+    ended
 }
 
 /// The messages of a watch so far.
