@@ -1,6 +1,7 @@
 //! Reads a Parquet file that is not a play log as a table of texts.
 
 use std::{
+    collections::HashMap,
     fs::File,
     os::unix::fs::FileExt as _,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -39,9 +40,19 @@ impl ParquetTable {
         guarded(|| Ok(Some(Self { footer: ParquetMetaDataReader::new().parse_and_finish(&content)?, content })))
     }
 
-    /// The names of the columns. A member of a struct has only its own name.
+    /// The names of the columns. A member of a struct has only its own name, unless another column has the same one.
     pub fn header(&self) -> Vec<String> {
-        self.footer.file_metadata().schema_descr().columns().iter().map(|column| name(column)).collect()
+        let columns = self.footer.file_metadata().schema_descr().columns();
+        let mut uses: HashMap<String, usize> = HashMap::new();
+        for column in columns {
+            *uses.entry(name(column)).or_default() += 1;
+        }
+        let mut header = Vec::new();
+        for column in columns {
+            let own_name = name(column);
+            header.push(if uses[&own_name] == 1 { own_name } else { column.path().string() });
+        }
+        header
     }
 
     /// Whether one of these columns has timestamps without a time zone.
