@@ -20,13 +20,9 @@ pub trait Clock: Send + Sync + 'static {
     fn memory_bytes(&self) -> u64 {
         0
     }
-    /// The memory limit of the container or the service in which this process runs.
+    /// The memory limit of the container or the service in which this process runs, or else the machine's memory.
     fn memory_limit_bytes(&self) -> Option<u64> {
         None
-    }
-    /// That limit, or else the memory of the machine.
-    fn usable_memory_bytes(&self) -> Option<u64> {
-        self.memory_limit_bytes()
     }
 }
 
@@ -69,10 +65,6 @@ impl Clock for SystemClock {
 
     fn memory_limit_bytes(&self) -> Option<u64> {
         memory::limit_bytes()
-    }
-
-    fn usable_memory_bytes(&self) -> Option<u64> {
-        memory::limit_bytes().into_iter().chain(memory::machine_bytes()).min()
     }
 }
 

@@ -7,24 +7,27 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 
 /// The resident memory, or 0.
 pub(super) fn resident_bytes() -> u64 {
-    read_bytes("/proc/self/status", "VmRSS:").unwrap_or(0)
+    let status = read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+    kib.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) << 10
 }
 
-/// The memory of the machine.
-pub(super) fn machine_bytes() -> Option<u64> {
-    read_bytes("/proc/meminfo", "MemTotal:")
-}
-
-/// The size in the line of a file that begins with this label.
-fn read_bytes(path: &str, label: &str) -> Option<u64> {
-    let text = read_to_string(path).ok()?;
-    let kib = text.lines().find_map(|line| line.strip_prefix(label)?.strip_suffix("kB"))?;
-    Some(kib.trim().parse::<u64>().ok()? << 10)
-}
-
-/// The limit of the container or the service in which this process runs.
+/// The limit of the container or the service in which this process runs, and at most the memory of the machine.
 pub(super) fn limit_bytes() -> Option<u64> {
-    lowest_limit(Path::new("/sys/fs/cgroup"), &read_to_string("/proc/self/cgroup").ok()?)
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    lowest_limit(Path::new("/sys/fs/cgroup"), &groups).into_iter().chain(machine_bytes()).min()
+}
+
+/// It asks the kernel, because the systemd unit hides `/proc/meminfo`.
+#[cfg(target_os = "linux")]
+fn machine_bytes() -> Option<u64> {
+    let machine = rustix::system::sysinfo();
+    Some(machine.totalram * u64::from(machine.mem_unit))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn machine_bytes() -> Option<u64> {
+    None
 }
 
 /// The lowest limit of these control groups and of those above them. A container may see its own group as the root.
@@ -47,6 +50,16 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_process_has_a_limit_even_if_no_control_group_sets_one() {
+        let meminfo = read_to_string("/proc/meminfo").unwrap();
+        let total_kib: u64 = meminfo.split_whitespace().nth(1).unwrap().parse().unwrap();
+        // A container may show less memory in that file than its machine has.
+        assert!(machine_bytes().unwrap() >= total_kib << 10);
+        assert!((resident_bytes()..=machine_bytes().unwrap()).contains(&limit_bytes().unwrap()));
+    }
 
     #[test]
     fn the_lowest_limit_above_the_process_counts_in_both_versions() {

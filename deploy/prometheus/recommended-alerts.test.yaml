@@ -41,6 +41,41 @@ tests:
               summary: "Prometheus cannot reach several nodes of Andante, or none at all"
               runbook: src/docs/operate/alerts.md#andanteunreachable
 
+  - name: maintenance beside a removed node that is still a target fires nothing critical
+    interval: 1m
+    input_series:
+      - { series: 'up{job="andante",instance="node-1"}', values: '1x20' }
+      - { series: 'up{job="andante",instance="node-2"}', values: '1x20' }
+      - { series: 'up{job="andante",instance="node-3"}', values: '0x20' }
+      - { series: 'up{job="andante",instance="node-4"}', values: '0x20' }
+      - { series: 'andante_known_nodes{job="andante",instance="node-1"}', values: '3x20' }
+    promql_expr_test:
+      - { expr: 'ALERTS{severity="critical"}', eval_time: 15m, exp_samples: [] }
+
+  - name: neither failed scrapes nor a restart keep an alert from firing
+    interval: 1m
+    input_series:
+      - { series: 'up{job="andante",instance="node-1"}', values: '1x30' }
+      - series: 'andante_status_findings{job="andante",instance="node-1",kind="calls_fail"}'
+        values: '1 1 stale 1 1 1 stale 1 1 1 stale 0 0 0 0 1x15'
+    promql_expr_test:
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 6m, exp_samples: [{ labels: '{}', value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 14m, exp_samples: [{ labels: '{}', value: 1 }] }
+      - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 16m, exp_samples: [{ labels: '{}', value: 1 }] }
+
+  - name: a reader of play logs finds a bad file before its first scrape, and later vanishes
+    interval: 1m
+    input_series:
+      - { series: 'up{job="andante",instance="node-1"}', values: '1x120' }
+      - { series: 'up{job="andante-ingest",instance="logs"}', values: '1x90 stale' }
+      - { series: 'andante_ingest_bad_files_total{job="andante-ingest",instance="logs"}', values: '1x90 stale' }
+    promql_expr_test:
+      - { expr: 'count(ALERTS{kind="play_logs_rejected"})', eval_time: 10m, exp_samples: [{ labels: '{}', value: 1 }] }
+      - { expr: 'ALERTS', eval_time: 80m, exp_samples: [] }
+      - expr: 'count(ALERTS{alertname="AndantePlayLogsStall",alertstate="firing"})'
+        eval_time: 110m
+        exp_samples: [{ labels: '{}', value: 1 }]
+
   - name: findings fire until their remedy
     interval: 1m
     input_series:

@@ -30,6 +30,7 @@ kinds! {
     ClusterPaused = "cluster_paused",
     FunnelStopped = "funnel_stopped",
     FunnelDoubtful = "funnel_doubtful",
+    FunnelIncomplete = "funnel_incomplete",
     CallsFail = "calls_fail",
     ServiceImpaired = "service_impaired",
     LimitNear = "limit_near",

@@ -26,10 +26,14 @@ pub enum Step {
     Played,
     /// The billed ones among them.
     Billed,
+    /// The full plays and the skips. This step and the next one branch off from the reports.
+    Heard,
+    /// Those of them that did not bill.
+    Unbilled,
 }
 
 /// The number of steps.
-pub const STEPS: usize = Step::Billed as usize + 1;
+pub const STEPS: usize = Step::Unbilled as usize + 1;
 
 /// One count for each step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -128,6 +128,11 @@ impl Trio {
         self.members[i].node.as_ref().expect("it runs")
     }
 
+    /// A node's disks.
+    pub fn stores(&self, i: Position) -> &MemoryStores {
+        &self.members[i].stores
+    }
+
     /// The positions of the nodes that run.
     pub fn running(&self) -> Vec<Position> {
         (0..self.members.len()).filter(|i| self.members[*i].node.is_some()).collect()

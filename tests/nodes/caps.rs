@@ -238,7 +238,7 @@ impl Clock for Machine {
         self.0.monotonic_micros()
     }
 
-    fn usable_memory_bytes(&self) -> Option<u64> {
+    fn memory_limit_bytes(&self) -> Option<u64> {
         Some(self.1.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 }

@@ -20,6 +20,7 @@ mod mutants;
 mod news;
 mod node;
 
+mod overload;
 mod owners;
 mod partition;
 mod patience;

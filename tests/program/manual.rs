@@ -166,8 +166,17 @@ fn eight_alerts_cover_every_finding_that_needs_action() {
     use finding::Kind::*;
     assert!(alerts(RECOMMENDED_ALERTS).len() <= 8);
     // Only the command line can find a node of another cluster.
-    let notes =
-        [OtherCluster, AuthorityReplacement, TwoNodes, UpgradeHeld, OlderDefaults, ZoneSurvived, Uneven, BalancerWaits];
+    let notes = [
+        OtherCluster,
+        FunnelIncomplete,
+        AuthorityReplacement,
+        TwoNodes,
+        UpgradeHeld,
+        OlderDefaults,
+        ZoneSurvived,
+        Uneven,
+        BalancerWaits,
+    ];
     let watched: BTreeSet<&str> = RECOMMENDED_ALERTS.split(['"', '|']).collect();
     for kind in finding::Kind::ALL {
         let name = kind.name();

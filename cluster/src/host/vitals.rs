@@ -121,7 +121,10 @@ impl fmt::Display for Shortage {
         match self {
             Self::Disk => f.write_str("the node's disk is nearly full. Add space"),
             Self::Memory(node) => {
-                write!(f, "node {node} uses more than {MEMORY_SHORT_PERCENT} % of its memory limit. Raise the limit")
+                write!(
+                    f,
+                    "node {node} uses more than {MEMORY_SHORT_PERCENT} % of its memory limit. Give it more memory"
+                )
             }
         }
     }

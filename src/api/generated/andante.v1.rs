@@ -8658,7 +8658,7 @@ pub struct BuildSlateRequest {
 )]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromotionHistory {
-    /// The `campaign` of each placement.
+    /// The `campaign` of each placement, for at most 10,000 placements.
     #[prost(string, repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The time of each placement, in UTC milliseconds.
@@ -9148,7 +9148,7 @@ pub enum MissingReason {
     Catalog = 3,
     /// The shard's leader could not be reached.
     Unreachable = 4,
-    /// The shard's leader is overloaded.
+    /// This node or the shard's leader is overloaded.
     Overloaded = 5,
 }
 impl MissingReason {

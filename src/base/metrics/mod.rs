@@ -255,7 +255,7 @@ metrics! {
     process_memory: Gauge = "process_resident_memory", "bytes",
         "Memory that the process occupies. It is 0 on other systems than Linux";
     pub memory_limit: Gauge = "memory_limit", "bytes",
-        "The memory limit of the node's container or service. It is 0 without one";
+        "The memory limit of the node's container or service, or else the memory of its machine";
     pub cap_memory: Gauge = "frequency_cap_memory", "bytes",
         "Estimated memory of the placements that the node counts for frequency caps";
     pub cap_memory_limit: Gauge = "frequency_cap_memory_limit", "bytes",
@@ -279,15 +279,14 @@ metrics! {
     pub leading_shards: Gauge = "leading", "shards",
         "Shards that this node leads with the support of a majority of their replicas";
     pub critical_zones: Gauge = "critical", "zones",
-        "Zones whose loss would stop a shard or the directory, if the cluster has several zones. Only the directory's \
-         leader counts them, and other nodes report 0";
+        "Zones whose loss would stop a shard or the directory, if the cluster has several zones";
     pub under_replicated_shards: Gauge = "under_replicated", "shards",
         "Shards with fewer working replicas than required. Only the directory's leader counts them, and other nodes \
          report 0";
     pub arriving_shards: Gauge = "arriving", "shards",
         "Shards that are still moving to other nodes";
     findings: GaugeBy<&'static str> = "status", "findings",
-        "The findings of the cluster's status, by kind. Only the directory's leader counts them, or any node without one";
+        "The findings of the cluster's status, by kind. Every node shows them, so take the maximum over the nodes";
     table_fill: ShareBy<&'static str> = "table_fill", "ratio",
         "How full each table with a limit is, from 0 to 1. Entries that would make room for a new one do not count";
 
@@ -406,10 +405,15 @@ impl Metrics {
         self.catalog_lag_entries.get_or_create(&[("shard", shard)]).set(entries.map_or(-1, gauge_value));
     }
 
-    /// Shows how many of these findings have each kind.
-    pub fn set_findings(&self, findings: &[v1::Remark]) {
+    /// The slates that the node has refused for lack of time or room since its start.
+    pub fn refused_slates(&self) -> u64 {
+        self.work.of(crate::rpc::Pool::Scores).refused()
+    }
+
+    /// Shows how often each kind of finding occurs in this list.
+    pub fn set_findings(&self, kinds: &[String]) {
         for kind in crate::finding::Kind::ALL.iter().map(|kind| kind.name()) {
-            let count = findings.iter().filter(|finding| finding.kind == kind).count();
+            let count = kinds.iter().filter(|found| *found == kind).count();
             self.findings.get_or_create(&[("kind", kind)]).set(gauge_value(count as u64));
         }
     }

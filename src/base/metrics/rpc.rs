@@ -113,6 +113,12 @@ impl RpcGuard<'_> {
     pub fn finish(mut self, code: Code, micros: u64) {
         self.answered = Some((code, micros));
     }
+
+    /// Counts nothing, because another guard counts the call from now on.
+    pub fn discard(self) {
+        self.metrics.methods[self.method as usize].in_flight.dec();
+        std::mem::forget(self);
+    }
 }
 
 impl Drop for RpcGuard<'_> {

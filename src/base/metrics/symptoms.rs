@@ -72,7 +72,10 @@ const SYMPTOMS: [Symptom; 17] = [
         text: "NODE cannot process more than 1 % of its outcomes, so they must be reported again before their tokens expire",
     },
     Symptom {
-        events: |it| calls_with(it, Method::ALL, &FAILURES) - calls_with(it, &SERVING, &FAILURES),
+        events: |it| {
+            let others = Method::ALL.iter().filter(|method| !SERVING.contains(method));
+            others.map(|method| it.rpc.count_with(*method, &FAILURES)).sum()
+        },
         limit: Limit::EachMinute(0),
         kind: Kind::ServiceImpaired,
         text: "calls other than slates and reports keep failing on NODE",

@@ -40,7 +40,7 @@ impl WorkMetrics {
     pub(super) fn register(registrar: &mut Registrar) -> Self {
         let taken: ByPool<Gauge> = registrar.add("work_taken", "places", "Places in use, by class and pool");
         let waiting: ByPool<Gauge> =
-            registrar.add("work_waiting", "calls", "Calls that are waiting for a place, by class and pool");
+            registrar.add("work_waiting", "calls", "Calls that are waiting for a place or a CPU, by class and pool");
         let help =
             "How long calls waited for a place, by class and pool. For slates and scores it is the wait for a CPU";
         let wait: ByPool<DurationHistogram> = registrar.add("work_wait", "seconds", help);
@@ -56,8 +56,8 @@ impl WorkMetrics {
                 shed: REASONS.map(|reason| shed.get_or_create(&[labels[0], labels[1], ("reason", reason)]).clone()),
             }
         };
-        let turn_wait = "How long a piece of bulk work waited for its turn while scores were arriving";
-        let piece = "How long a piece of bulk work ran while scores were arriving";
+        let turn_wait = "How long a piece of bulk work waited for its turn while slates were waiting";
+        let piece = "How long a piece of bulk work ran while slates were waiting";
         Self {
             pools: Pool::ALL.iter().map(of_pool).collect(),
             turn_wait: registrar.add("bulk_turn_wait", "seconds", turn_wait),

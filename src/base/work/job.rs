@@ -43,7 +43,7 @@ tokio::task_local! {
 pub struct Job {
     workload: Arc<Workload>,
     tenant: Mutex<Tenant>,
-    /// Whether its pieces take turns while scores arrive.
+    /// Whether its pieces take turns while slates wait.
     is_bulk: AtomicBool,
     place: OnceLock<Place>,
     lane: OnceLock<Arc<Lane>>,
@@ -55,19 +55,17 @@ struct Piece {
     begun: Instant,
     has_turn: bool,
     steps: u32,
-    /// The work that the piece has caused in other tasks.
-    charged: Duration,
 }
 
 impl Piece {
     fn new(has_turn: bool) -> Self {
-        Self { begun: Instant::now(), has_turn, steps: 0, charged: Duration::ZERO }
+        Self { begun: Instant::now(), has_turn, steps: 0 }
     }
 
     /// Counts a step if there is time for it. The first step always fits, so that each piece makes progress.
     fn step(&mut self) -> bool {
         let length = if self.has_turn { PIECE } else { FREE_PIECE };
-        let fits = self.steps == 0 || self.steps < STEPS_MAX && self.begun.elapsed() + self.charged < length;
+        let fits = self.steps == 0 || self.steps < STEPS_MAX && self.begun.elapsed() < length;
         self.steps += u32::from(fits);
         fits
     }
@@ -150,7 +148,7 @@ impl Job {
         let Workload { load, turns, metrics, .. } = &*self.workload;
         loop {
             let mut turn = None;
-            if self.is_bulk() && load.scores_arrive() {
+            if self.is_bulk() && load.slates_wait() {
                 let asked = Instant::now();
                 turn = Some(turns.take(self.lane()).await);
                 metrics.work.turn_wait.observe_micros(asked.elapsed().as_micros() as u64);
@@ -158,14 +156,11 @@ impl Job {
             *self.piece.lock() = Piece::new(turn.is_some());
             let polled = poll_fn(|cx| Poll::Ready(CURRENT.sync_scope(Arc::clone(self), || work.as_mut().poll(cx))));
             let polled = polled.await;
-            let Piece { begun, charged, .. } = *self.piece.lock();
-            let spent = begun.elapsed();
-            if self.is_bulk() {
-                load.note_bulk(spent);
-            }
             if let Some(turn) = turn {
+                let begun = self.piece.lock().begun;
+                let spent = begun.elapsed();
                 metrics.work.piece.observe_micros(spent.as_micros() as u64);
-                turn.end(begun, spent + charged);
+                turn.end(begun, spent);
             }
             match polled {
                 Poll::Ready(output) => return output,
@@ -203,16 +198,6 @@ pub async fn checkpoint() {
     }
 }
 
-/// Counts work that the current piece causes in other tasks, such as applying a command, as a part of the piece.
-pub fn charge(cost: Duration) {
-    let _without_job = CURRENT.try_with(|job| {
-        let mut piece = job.piece.lock();
-        if piece.has_turn {
-            piece.charged += cost;
-        }
-    });
-}
-
 /// Whether the current piece had to wait for its turn. It should then also make small batches for other tasks.
 pub fn is_yielding() -> bool {
     CURRENT.try_with(|job| job.piece.lock().has_turn).unwrap_or(false)
@@ -223,55 +208,61 @@ mod tests {
     use std::pin::pin;
 
     use super::*;
-    use crate::work::tests::{owner, workload};
+    use crate::work::{
+        load::State,
+        tests::{owner, workload},
+    };
 
-    /// Runs steps that each use up a piece. Returns the time until the last one.
-    async fn work(job: Arc<Job>, steps: u32) -> Duration {
-        let begun = Instant::now();
+    /// Runs a call that fills this many pieces. Returns the turns that all calls have taken meanwhile.
+    async fn work(job: Arc<Job>, pieces: u32) -> u64 {
+        let turns = || job.workload.metrics.work.turn_wait.count();
+        let turns_before = turns();
         let steps = async {
-            for _ in 0..steps {
+            for _ in 0..pieces * STEPS_MAX {
                 checkpoint().await;
-                charge(PIECE);
             }
         };
         job.run(pin!(steps)).await;
-        begun.elapsed()
+        turns() - turns_before
     }
 
     fn bulk(workload: &Arc<Workload>, name: &str) -> Arc<Job> {
         Job::new(Arc::clone(workload), owner(name), true)
     }
 
+    fn let_slates_wait(workload: &Workload) {
+        workload.load.set(State { slates_wait: true, ..State::default() });
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn bulk_work_pauses_only_while_scores_arrive() {
+    async fn bulk_work_takes_turns_only_while_slates_wait() {
         let workload = workload();
-        assert_eq!(work(bulk(&workload, "north"), 1_001).await, Duration::ZERO);
         workload.note_score();
-        assert_eq!(work(bulk(&workload, "north"), 1_001).await, 10 * 1_000 * PIECE);
-        workload.turns.set_share(0.5);
-        let at_half = work(bulk(&workload, "north"), 1_001).await;
-        assert!(at_half.abs_diff(2 * 1_000 * PIECE) <= Duration::from_millis(3), "{at_half:?}");
+        assert_eq!(work(bulk(&workload, "north"), 100).await, 0);
+        let_slates_wait(&workload);
+        assert_eq!(work(bulk(&workload, "north"), 100).await, 100);
     }
 
     #[tokio::test(start_paused = true)]
     async fn owners_alternate_however_many_calls_each_has() {
         let workload = workload();
-        workload.note_score();
-        let noisy: Vec<_> = (0..20).map(|_| tokio::spawn(work(bulk(&workload, "north"), 100))).collect();
+        let_slates_wait(&workload);
+        let pausing = workload.turns.lane(owner("east"));
+        workload.turns.take(&pausing).await.end(Instant::now(), PIECE);
+        let noisy: Vec<_> = (0..20).map(|_| tokio::spawn(work(bulk(&workload, "north"), 1))).collect();
         yield_now().await;
-        let small = work(bulk(&workload, "south"), 10).await;
-        assert!(small <= 10 * 2 * 10 * PIECE, "{small:?}");
-        assert!(noisy.iter().all(|call| !call.is_finished()));
+        let turns = work(bulk(&workload, "south"), 1).await;
+        assert!(turns <= 2, "{turns}");
         futures::future::try_join_all(noisy).await.expect("all calls end");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_single_call_never_waits_for_the_turn_unless_it_is_long() {
         let workload = workload();
-        workload.note_score();
+        let_slates_wait(&workload);
         let single = || Job::new(Arc::clone(&workload), owner("north"), false);
-        assert_eq!(work(single(), STEPS_MAX).await, Duration::ZERO);
-        assert_eq!(work(single(), STEPS_MAX + 11).await, 10 * 10 * PIECE);
+        assert_eq!(work(single(), 1).await, 0);
+        assert_eq!(work(single(), 11).await, 10);
     }
 
     #[tokio::test]

@@ -3,11 +3,11 @@
 //! The table in [`rpc`](crate::rpc) gives each RPC a [`Pool`] of places, and each pool belongs to a [`Class`].
 //!
 //! - `places` shares the places of a pool among callers, and keeps a reserve for operators.
-//! - `job` runs a call in short pieces, and `turns` lets the pieces of bulk work yield to scores.
-//! - `load` finds out whether scores arrive and whether they wait too long.
+//! - `job` runs a call in short pieces, and `turns` lets the pieces of bulk work yield to slates.
+//! - `load` finds out how long slates wait, and bounds their queue.
 //!
-//! Under load, a node first slows bulk work down, then refuses new bulk work, and at last refuses the scores and claims
-//! that have waited too long. Load never makes it refuse outcomes, single calls, backups or the feed.
+//! Under load, a node first slows bulk work down, then refuses new bulk work, and at last refuses the slates that would
+//! wait too long. Load never makes it refuse outcomes, single calls, backups or the feed.
 
 mod job;
 mod load;
@@ -23,8 +23,9 @@ use std::{
 };
 
 use prometheus_client::metrics::gauge::Gauge;
+use tokio::time::Instant;
 
-pub use self::job::{Job, charge, checkpoint, is_yielding};
+pub use self::job::{Job, checkpoint, is_yielding};
 pub use self::places::{Place, Stalled, Tenant};
 use self::{
     load::Load,
@@ -115,6 +116,25 @@ impl Drop for Counted<'_> {
     }
 }
 
+/// A slate that waits for a processor. It leaves the queue when this is dropped.
+pub struct Queued {
+    queued: Gauge,
+    since: Instant,
+}
+
+impl Queued {
+    /// Leaves the queue, and returns how long the slate has waited.
+    pub fn leave(self) -> Duration {
+        self.since.elapsed()
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.queued.dec();
+    }
+}
+
 impl Workload {
     /// Creates empty pools with the limits of these settings.
     pub fn new(settings: &Settings, metrics: Arc<Metrics>) -> Arc<Self> {
@@ -145,18 +165,30 @@ impl Workload {
         Ok(Counted { taken, count })
     }
 
-    /// Notes how long a score request or a claim has waited for a processor, and says whether to refuse it. `timeout`
-    /// returns the caller's timeout, which matters only under overload.
-    pub fn sheds_after(&self, pool: Pool, waited: Duration, timeout: impl FnOnce() -> Option<Duration>) -> bool {
-        self.metrics.work.of(pool).wait.observe_micros(waited.as_micros() as u64);
-        let sheds = self.load.sheds_after(waited, timeout);
-        if sheds {
-            self.count(Refused::Overload(pool));
+    /// Adds a slate to the queue of the whole node, or refuses it. `backlog` is the time for which its connection has had
+    /// unread requests.
+    pub fn queue_slate(&self, backlog: Duration) -> Option<Queued> {
+        let queued = &self.metrics.work.of(Pool::Scores).waiting;
+        if self.load.refuses_arrival(queued.get(), backlog) {
+            self.count(Refused::Overload(Pool::Scores));
+            return None;
         }
-        sheds
+        queued.inc();
+        Some(Queued { queued: queued.clone(), since: Instant::now() })
     }
 
-    /// Makes bulk work yield, because the node scores for another node.
+    /// Notes how long a slate has waited in the queue, and says whether to refuse it after all. `timeout` returns the
+    /// caller's timeout, which matters only under overload.
+    pub fn refuses_after(&self, waited: Duration, timeout: impl FnOnce() -> Option<Duration>) -> bool {
+        self.metrics.work.of(Pool::Scores).wait.observe_micros(waited.as_micros() as u64);
+        let refuses = self.load.refuses_after(waited, timeout);
+        if refuses {
+            self.count(Refused::Overload(Pool::Scores));
+        }
+        refuses
+    }
+
+    /// Notes that the node scores for another node.
     pub fn note_score(&self) {
         self.load.note_score();
     }
@@ -166,7 +198,7 @@ impl Workload {
         self.load.scores_arrive()
     }
 
-    /// Whether the node refuses the scores that have waited too long.
+    /// Whether the node refuses the slates that would wait too long.
     #[inline]
     pub fn is_overloaded(&self) -> bool {
         self.load.is_overloaded.load(Ordering::Relaxed)
@@ -189,7 +221,7 @@ impl Workload {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{load::State, *};
 
     pub(super) fn workload() -> Arc<Workload> {
         Workload::new(&Settings::default(), Arc::default())
@@ -209,20 +241,29 @@ mod tests {
         assert!(workload.metrics.encode().contains(shed));
     }
 
+    #[test]
+    fn the_queue_of_slates_has_one_bound_for_all_connections() {
+        let workload = workload();
+        let queued: Vec<_> = std::iter::from_fn(|| workload.queue_slate(Duration::ZERO)).collect();
+        assert_eq!((queued.len(), workload.is_overloaded(), workload.metrics.refused_slates()), (1_024, true, 1));
+        drop(queued);
+        assert!(workload.queue_slate(Duration::ZERO).is_some());
+    }
+
     #[tokio::test]
     async fn load_sheds_bulk_work_first_and_never_outcomes_backups_or_the_feed() {
         let workload = workload();
         let admit = async |pool, tenant| workload.admit(pool, tenant, Duration::ZERO).await;
-        workload.load.set(true, false);
+        workload.load.set(State { is_strained: true, ..State::default() });
         for pool in [Pool::Reports, Pool::Queries, Pool::Imports, Pool::Watches, Pool::Pages, Pool::PeerScans] {
             let refused = admit(pool, owner("north")).await.err();
             assert_eq!(refused, Some(Refused::Overload(pool)));
             assert_eq!(refused.map(Refused::retry_after), Some(BULK_RETRY));
         }
-        assert!(!workload.sheds_after(Pool::Scores, Duration::from_secs(1), || None));
+        assert!(!workload.refuses_after(Duration::from_secs(1), || None));
 
-        workload.load.set(true, true);
-        assert!(workload.sheds_after(Pool::Scores, Duration::from_secs(1), || None));
+        workload.load.set(State { is_strained: true, is_overloaded: true, ..State::default() });
+        assert!(workload.refuses_after(Duration::from_secs(1), || None));
         assert!(workload.admit_counted(Pool::Outcomes, 1_000).is_ok());
         for pool in [Pool::Calls, Pool::Feed, Pool::Backups, Pool::ShardCopies, Pool::PeerReads] {
             assert!(admit(pool, owner("north")).await.is_ok(), "{pool:?}");

@@ -1,4 +1,4 @@
-//! The turn that pieces of bulk work take while scores arrive.
+//! The turn that pieces of bulk work take while slates wait.
 //!
 //! Only one piece runs at a time, and a pause follows that is proportional to its length. A piece first queues in the
 //! lane of its tenant, and only the first of each lane queues for the turn. Tenants thus alternate, however many calls
@@ -6,10 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::{Arc, Weak},
 };
 
 use andante_cluster::{NodeId, env::queue_capacity};
@@ -20,25 +17,16 @@ use tokio::{
 
 use super::Tenant;
 
-/// While scores arrive, bulk work runs for this long, and then yields at its next checkpoint.
+/// While slates wait, bulk work runs for this long, and then yields at its next checkpoint.
 pub(super) const PIECE: Duration = Duration::from_micros(200);
 /// A timer can be late by this time, which the following pieces make up for.
 const TIMER_SLACK: Duration = Duration::from_millis(1);
 /// The longest pause. A piece may seem long only because the system has run another thread meanwhile.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// Bulk work gets at least this part of the node's cores, and at least [`SHARE_MIN`] of one core.
-const SHARE_OF_CORES_MIN: f64 = 0.05;
-const SHARE_MIN: f64 = 0.1;
-/// Bulk work leaves the other work this multiple of the CPU time that it uses, so that its bursts find a free core.
-const HEADROOM: f64 = 3.0;
+/// The next piece begins this multiple of a piece's length after it, so bulk work gets a tenth of one core.
+const PERIOD: u32 = 10;
 /// The reads that one tenant has in flight to one other node. Further ones wait.
 const READS_IN_FLIGHT: usize = 32;
-
-/// The share of one core that bulk work gets, if the other work keeps `used` of the node's `cores` busy.
-pub(super) fn share(cores: f64, used: f64) -> f64 {
-    let spare = (cores - 1.0).max(0.5) - HEADROOM * used;
-    spare.max(SHARE_OF_CORES_MIN * cores).clamp(SHARE_MIN, 1.0)
-}
 
 /// Where the calls of one tenant queue.
 pub(super) struct Lane {
@@ -61,26 +49,17 @@ pub(super) struct Turns {
     lanes: parking_lot::Mutex<BTreeMap<Tenant, Weak<Lane>>>,
     /// The time at which the pause after the last piece ends.
     free_at: Mutex<Instant>,
-    /// The bits of the latest result of [`share`].
-    share: AtomicU64,
 }
 
 /// The right to run one piece.
 pub(super) struct Turn<'a> {
     free_at: MutexGuard<'a, Instant>,
-    share: f64,
     _first: MutexGuard<'a, ()>,
 }
 
 impl Turns {
     pub(super) fn new() -> Self {
-        let free_at = Mutex::new(Instant::now());
-        let share = AtomicU64::new(SHARE_MIN.to_bits());
-        Self { lanes: parking_lot::Mutex::default(), free_at, share }
-    }
-
-    pub(super) fn set_share(&self, share: f64) {
-        self.share.store(share.to_bits(), Relaxed);
+        Self { lanes: parking_lot::Mutex::default(), free_at: Mutex::new(Instant::now()) }
     }
 
     /// A tenant's lane. It exists as long as one of the tenant's calls holds it.
@@ -100,7 +79,7 @@ impl Turns {
         if *free_at > Instant::now() {
             sleep_until(*free_at).await;
         }
-        Turn { free_at, share: f64::from_bits(self.share.load(Relaxed)), _first: first }
+        Turn { free_at, _first: first }
     }
 }
 
@@ -108,7 +87,7 @@ impl Turn<'_> {
     /// Passes the turn on after a piece that began at this time and had this cost.
     pub(super) fn end(mut self, begun: Instant, cost: Duration) {
         let from = begun.checked_sub(TIMER_SLACK).unwrap_or(begun).max(*self.free_at);
-        *self.free_at = from + cost.div_f64(self.share).min(PAUSE_MAX);
+        *self.free_at = from + (PERIOD * cost).min(PAUSE_MAX);
     }
 }
 
@@ -116,18 +95,14 @@ impl Turn<'_> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_share_of_bulk_work_falls_with_the_load_but_never_to_nothing() {
-        for (cores, used, expected) in [
-            (1.0, 0.0, 0.5),
-            (1.0, 1.0, 0.1),
-            (2.0, 0.0, 1.0),
-            (2.0, 0.1, 0.7),
-            (2.0, 0.5, 0.1),
-            (8.0, 2.0, 1.0),
-            (8.0, 8.0, 0.4),
-        ] {
-            assert!((share(cores, used) - expected).abs() < 1e-9, "{used} of {cores}: {}", share(cores, used));
+    #[tokio::test(start_paused = true)]
+    async fn pieces_get_a_tenth_of_the_time() {
+        let turns = Turns::new();
+        let lane = turns.lane(Tenant::OPERATOR);
+        let begun = Instant::now();
+        for _ in 0..1_001 {
+            turns.take(&lane).await.end(Instant::now(), PIECE);
         }
+        assert_eq!(begun.elapsed(), 10 * 1_000 * PIECE);
     }
 }

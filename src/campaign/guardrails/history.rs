@@ -23,8 +23,7 @@ impl History {
     /// The promotions of one campaign, the oldest first.
     pub fn of(&self, campaign: u64) -> &[(u64, u64)] {
         let from = &self.promotions[self.promotions.partition_point(|(key, _)| *key < campaign)..];
-        // Most campaigns have no entry, and the cap keeps the others few.
-        &from[..from.iter().take_while(|(key, _)| *key == campaign).count()]
+        &from[..from.partition_point(|(key, _)| *key == campaign)]
     }
 
     /// How many more placements of a campaign with this limit the listener may get.

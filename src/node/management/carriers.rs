@@ -33,7 +33,7 @@ const PART_NAMES: usize = 256;
 const PART_BYTES: usize = 512 << 10;
 /// Roughly what a carrier's records take beside its log.
 const CARRIER_BYTES: u64 = 1 << 10;
-/// One command has carriers with at most this many bytes, unless it has only one. It has fewer while scores arrive.
+/// One command has carriers with at most this many bytes, unless it has only one. It has fewer while slates wait.
 const COMMAND_BYTES: usize = 64 << 10;
 const YIELDING_COMMAND_BYTES: usize = 4 << 10;
 

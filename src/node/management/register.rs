@@ -36,7 +36,7 @@ const SETTING: &str = "register";
 const NAMES_AT_ONCE: usize = 16;
 /// The pages that one part of a list reads at most.
 const PART_PAGES: usize = 1_024;
-/// The changes of one command, and the same while scores arrive. Each change may rewrite a page under the book's lock.
+/// The changes of one command, and the same while slates wait. Each change may rewrite a page under the book's lock.
 const COMMAND_CHANGES: usize = 512;
 const YIELDING_COMMAND_CHANGES: usize = 64;
 /// The longest wait for titles, warnings and other things without which a call can still be answered.

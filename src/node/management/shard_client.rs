@@ -2,10 +2,7 @@
 
 use std::{sync::Arc, vec::IntoIter};
 
-use andante_base::{
-    feature,
-    work::{self, Refused},
-};
+use andante_base::{feature, work::Refused};
 use andante_campaign::{
     proto::{self, command::Kind},
     token::campaign_key,
@@ -41,9 +38,6 @@ pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duratio
 const TRY_PART: u32 = 2;
 /// Clients may retry after this time if there was no leader.
 pub(super) const RETRY_AFTER_MS: u64 = 200;
-/// Roughly the CPU time that the log, `apply` and the state store need for a command, and for each of its bytes.
-const COMMAND_COST: Duration = Duration::from_micros(150);
-const BYTE_COST: Duration = Duration::from_nanos(300);
 
 /// Reads from shards and proposes commands to them, on this node or on another one.
 #[derive(Clone)]
@@ -207,7 +201,6 @@ impl ShardClient {
         deadline: Instant,
     ) -> Result<proto::Reply, WriteError> {
         let command = Bytes::from(proto::Command { kind: Some(kind) }.encode_to_vec());
-        work::charge(COMMAND_COST + BYTE_COST * command.len() as u32);
         let mut backoff = RETRY;
         let mut maybe_applied = false;
         let applied = loop {

@@ -24,7 +24,7 @@ const WRITES_AT_ONCE: usize = 64;
 /// Campaigns created by one command have no more bytes than this, unless it is one: larger commands would hold up
 /// others.
 const COMMAND_BYTES: usize = 256 << 10;
-/// The same while scores arrive. A small campaign counts as [`CREATION_BYTES_MIN`] then, because its cell and its actor
+/// The same while slates wait. A small campaign counts as [`CREATION_BYTES_MIN`] then, because its cell and its actor
 /// cost as much as those of a larger one.
 const YIELDING_COMMAND_BYTES: usize = 2 << 10;
 const CREATION_BYTES_MIN: usize = 256;

@@ -13,6 +13,9 @@ use super::{Condition, Seen, differences};
 /// The state store writes the changes of a full shard within some seconds.
 const RECORDS_WAIT_MAX_MS: u64 = 25_000;
 
+/// Clients that back off cause only a few refusals a second, however many slates they hold back.
+const REFUSED_SLATES_MIN: u64 = 2;
+
 /// The additional flaw of a disk that is so slow that elections no longer wait for it.
 pub(super) const DISK_STALLED: &str = "disk stalled";
 
@@ -48,16 +51,19 @@ pub(super) enum Ailment {
     ClockUntrusted,
     /// It does not vote, because it has a new address and may be a copy.
     Tentative,
+    /// It refuses slates, because it gets more than it can answer.
+    Overloaded,
 }
 
 impl Ailment {
     /// All of them, the worst first.
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::OtherData,
         Self::Tentative,
         Self::DiskFull,
         Self::DiskLow,
         Self::MemoryShort,
+        Self::Overloaded,
         Self::StoreHangs,
         Self::DiskSlow,
         Self::FailingLink,
@@ -85,6 +91,7 @@ impl Ailment {
             Self::StoreHangs => has(|condition| condition.records_wait_ms >= RECORDS_WAIT_MAX_MS),
             Self::ClockUntrusted => has(|condition| condition.clock_untrusted),
             Self::Tentative => has(|condition| condition.tentative),
+            Self::Overloaded => has(|condition| condition.refused_slates_per_second >= REFUSED_SLATES_MIN),
         }
     }
 
@@ -99,6 +106,7 @@ impl Ailment {
             Self::StoreHangs => Kind::StateStoreHangs,
             Self::ClockUntrusted => Kind::ClockUntrusted,
             Self::Tentative => Kind::AddressUnconfirmed,
+            Self::Overloaded => Kind::CallsFail,
         }
     }
 
@@ -114,6 +122,7 @@ impl Ailment {
             Self::StoreHangs => "state store hangs",
             Self::ClockUntrusted => "clock not trusted",
             Self::Tentative => "new address not confirmed",
+            Self::Overloaded => "overloaded",
         }
     }
 
@@ -129,6 +138,7 @@ impl Ailment {
             Self::StoreHangs => format!("the state store of {nodes} hangs"),
             Self::ClockUntrusted => format!("the clock of {nodes} is not trusted"),
             Self::Tentative => format!("the new address of {nodes} is not confirmed"),
+            Self::Overloaded => format!("the CPUs of {nodes} are overloaded"),
         }
     }
 }

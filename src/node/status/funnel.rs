@@ -8,6 +8,7 @@
 //! |---|---|
 //! | requests | The surface's requests at this time on earlier days ([`requests`]) |
 //! | valid requests, candidates, placements, full and billed plays | The step's usual share of the step before it ([`shares`]) |
+//! | plays that do not bill | Their usual share of the plays and skips. If they vanish, labels probably pay for skips. |
 //!
 //! Reports may come days after their placements, so no count shows that they have stopped. The leaders of the campaigns
 //! see that in their tokens, and report it as a finding of its own.
@@ -23,9 +24,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use andante_api::v1::{self, Remark};
 use andante_base::{
     finding::Kind,
-    funnel::{Counts, STEPS, Step},
+    funnel::{Counts, STEPS, Step, WINDOW_MS},
     records::{DuePlays, FunnelHistory, SurfaceFunnel},
 };
+use andante_cluster::{NodeId, directory::Directory};
 
 use crate::Condition;
 
@@ -80,8 +82,10 @@ pub struct Observed {
     surfaces: BTreeMap<String, Traffic>,
     service: Traffic,
     due: DuePlays,
-    /// Whether each of the nodes has counted for the whole window.
-    is_whole: bool,
+    /// The nodes that did not answer, or have lost counts by a restart.
+    lacking: Vec<NodeId>,
+    /// The share of the window's traffic that these counts probably cover.
+    counted_share: f64,
 }
 
 /// What a collapse shows, the weightiest first.
@@ -108,10 +112,20 @@ struct Collapse<'a> {
 
 impl Observed {
     /// Adds up the conditions of the nodes.
-    pub fn new<'a>(conditions: impl IntoIterator<Item = &'a Condition>, now_ms: u64) -> Self {
-        let mut observed = Self { now_ms, is_whole: true, ..Self::default() };
-        for condition in conditions {
-            observed.is_whole &= condition.has_whole_window;
+    pub fn new(directory: &Directory, conditions: &BTreeMap<NodeId, Condition>, now_ms: u64) -> Self {
+        let mut observed = Self { now_ms, ..Self::default() };
+        let nodes =
+            BTreeSet::from_iter(directory.nodes.keys().chain(directory.serve_only.keys()).chain(conditions.keys()));
+        let mut counted_ms = 0;
+        for &node in &nodes {
+            let uncounted_ms = conditions.get(node).map_or(WINDOW_MS, |condition| condition.uncounted_ms);
+            if uncounted_ms > 0 {
+                observed.lacking.push(*node);
+            }
+            counted_ms += WINDOW_MS.saturating_sub(uncounted_ms);
+        }
+        observed.counted_share = counted_ms as f64 / (nodes.len().max(1) as u64 * WINDOW_MS) as f64;
+        for condition in conditions.values() {
             let due = condition.due.unwrap_or_default();
             observed.due.campaigns += due.campaigns;
             observed.due.planned += due.planned;
@@ -128,11 +142,22 @@ impl Observed {
     /// The table of the status.
     pub(crate) fn funnels(&self) -> Vec<v1::Funnel> {
         let funnel = |(surface, traffic): (&String, &Traffic)| {
-            let [requests, valid_requests, candidates, placements, reports, _, billed_plays] = traffic.window.0;
+            let [requests, valid_requests, candidates, placements, reports, _, billed_plays, ..] = traffic.window.0;
             let surface = surface.clone();
             v1::Funnel { surface, requests, valid_requests, candidates, placements, reports, billed_plays }
         };
         self.surfaces.iter().map(funnel).collect()
+    }
+
+    /// The note that the table lacks the counts of some nodes.
+    pub(crate) fn gaps(&self) -> Option<Remark> {
+        if self.lacking.is_empty() || self.surfaces.is_empty() {
+            return None;
+        }
+        let nodes = Vec::from_iter(self.lacking.iter().map(|node| format!("node {node}"))).join(", ");
+        let text =
+            format!("the funnel lacks counts of {nodes}, which did not answer or restarted in the last ten minutes");
+        Some(Kind::FunnelIncomplete.remark(text, ""))
     }
 
     /// The one finding about the funnel, if a step has collapsed.
@@ -170,8 +195,14 @@ fn worst_loss<'a, 'b>(losses: &'a [Collapse<'b>]) -> Option<&'a Collapse<'b>> {
 impl Collapse<'_> {
     fn describe(&self) -> String {
         let Self { surface, step, figures, cause, .. } = self;
-        let what = if *step >= Step::Played { "billing" } else { "promotion" };
         let place = surface.map(|surface| format!(" on the surface {surface:?}")).unwrap_or_default();
+        if *step == Step::Unbilled {
+            return format!(
+                "far more plays than usual bill{place}. Few were too short or skipped: {figures}. Check that the player \
+                 reports the time played, and not the track's length"
+            );
+        }
+        let what = if *step >= Step::Played { "billing" } else { "promotion" };
         format!("{what} stops at the step \"{}\"{place}: {figures}. {cause}", name(*step))
     }
 }
@@ -186,5 +217,7 @@ fn name(step: Step) -> &'static str {
         Step::Reports => "reports",
         Step::Played => "full plays",
         Step::Billed => "billed plays",
+        Step::Heard => "plays and skips",
+        Step::Unbilled => "plays that did not bill",
     }
 }

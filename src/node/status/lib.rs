@@ -119,13 +119,14 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let Safety { failures: survives, zones } = safety;
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
     let mut troubles = shown.troubles();
-    let observed = funnel::Observed::new(seen.conditions.values(), seen.now_ms);
+    let observed = funnel::Observed::new(directory, seen.conditions, seen.now_ms);
     let mut notes = Vec::from_iter(observed.finding(&funnel::history::read(directory)));
     notes.extend(shown.warnings());
     notes.extend(operation::failure(directory, seen.now_ms));
     if !notes.is_empty() {
         verdict += &format!("; {} attention", count_of(notes.len(), "warning needs", "warnings need"));
     }
+    notes.extend(observed.gaps());
     notes.extend(operation::notes(directory));
     notes.extend(shown.notes());
     troubles.extend(certificates::remarks(seen, Expiry::Past));

@@ -345,8 +345,16 @@ impl Shown<'_> {
                     let check = "Check its network, and whether its process or its machine freezes";
                     kind.remark(format!("{what}, so it gets no clients until the link has been up for a while. {check}"), "")
                 }
+                Ailment::Overloaded => kind.remark(
+                    format!(
+                        "{what}, so it refuses {} a second, and clients play more slates without promotion. Add CPUs or \
+                         serve-only nodes",
+                        count_of(condition.refused_slates_per_second as usize, "slate", "slates")
+                    ),
+                    "",
+                ),
                 Ailment::MemoryShort => kind.remark(
-                    format!("{what}, so new campaigns are refused. Raise its limit. Deleting campaigns frees no memory soon"), "",
+                    format!("{what}, so new campaigns are refused. Give it more memory. Deleting campaigns frees no memory soon"), "",
                 ),
                 Ailment::DiskFull | Ailment::DiskLow => {
                     let effect = match ailment {

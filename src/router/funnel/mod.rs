@@ -12,7 +12,7 @@ use andante_base::{
     records::{SurfaceFunnel, SurfaceList},
 };
 use parking_lot::Mutex;
-use tokio::time::{Duration, Instant};
+use tokio::time::Instant;
 
 pub use self::cause::Cause;
 
@@ -104,9 +104,9 @@ impl Funnels {
         change(tallies.entry(key).or_insert_with(|| Tally { name: name.to_owned(), ..Tally::default() }))
     }
 
-    /// Whether the node has been counting for a whole window.
-    pub fn has_whole_window(&self) -> bool {
-        self.started.elapsed() >= Duration::from_millis(WINDOW_MS)
+    /// The part of the window that lies before the node's start.
+    pub fn uncounted_ms(&self) -> u64 {
+        WINDOW_MS.saturating_sub(self.started.elapsed().as_millis() as u64)
     }
 
     /// Moves the window on, and returns the funnel of each surface that has had traffic in it.
@@ -165,7 +165,7 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use andante_campaign::token::surface_hash;
-    use tokio::time::advance;
+    use tokio::time::{Duration, advance};
 
     use super::*;
 
@@ -185,14 +185,14 @@ mod tests {
             funnels.count_loss(Surface::Numbered(1), reported, Step::Billed, || Cause::ShortPlay(length_ms));
         }
         let [radio] = &funnels.sample(&names)[..] else { panic!("there is not exactly one surface") };
-        assert_eq!((&*radio.surface, &*radio.counts), ("radio", &[1, 0, 0, 0, 3, 0, 0][..]));
-        assert_eq!(radio.latest_counts, [0, 0, 0, 0, 3, 0, 0]);
+        assert_eq!((&*radio.surface, &*radio.counts), ("radio", &[1, 0, 0, 0, 3, 0, 0, 0, 0][..]));
+        assert_eq!(radio.latest_counts, [0, 0, 0, 0, 3, 0, 0, 0, 0]);
         assert!(radio.causes[Step::Billed as usize].contains("187 ms"), "{radio:?}");
-        assert!(!funnels.has_whole_window());
+        assert_eq!(funnels.uncounted_ms(), WINDOW_MS - LATEST_MS);
 
         advance(Duration::from_millis(WINDOW_MS)).await;
         assert_eq!(funnels.sample(&names), []);
-        assert!(funnels.has_whole_window());
+        assert_eq!(funnels.uncounted_ms(), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,22 +14,21 @@ impl Router {
     pub(super) fn count_report_in_funnel(&self, surface: u16, event: &OutcomeEvent, result: &OutcomeResult) {
         use OutcomeStatus::*;
         let surface = Surface::Numbered(surface);
-        let unplayed = |cause: &'static str| {
-            self.funnels
-                .count_loss(surface, Counts::of([(Step::Reports, 1)]), Step::Played, || Cause::Text(cause.into()));
+        let unused = Counts::of([(Step::Reports, 1)]);
+        let skipped = Counts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Unbilled, 1)]);
+        let played = Counts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Played, 1), (Step::Unbilled, 1)]);
+        let billed = Counts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Played, 1), (Step::Billed, 1)]);
+        let unplayed = |counts: Counts, cause: &'static str| {
+            self.funnels.count_loss(surface, counts, Step::Played, || Cause::Text(cause.into()));
         };
-        let mut played = Counts::of([(Step::Reports, 1), (Step::Played, 1)]);
         match (result.status(), event.kind()) {
-            (Billed, _) => {
-                played[Step::Billed] = 1;
-                self.funnels.count(surface, played);
-            }
+            (Billed, _) => self.funnels.count(surface, billed),
             // The caller will repeat the event, or has done so.
             (Unspecified | Unavailable | Unknown | Duplicate, _) => {}
             // The play was billable, but the budget is spent.
             (RefusedClosed, _) if result.late => {}
-            (_, OutcomeKind::NotUsed) => unplayed("placements are reported as unused"),
-            (Released | Recorded, OutcomeKind::Skip) => unplayed("plays are reported as skips"),
+            (_, OutcomeKind::NotUsed) => unplayed(unused, "placements are reported as unused"),
+            (Released | Recorded, OutcomeKind::Skip) => unplayed(skipped, "plays are reported as skips"),
             (Released | Recorded, OutcomeKind::Stream) => {
                 self.funnels.count_loss(surface, played, Step::Billed, || why_not_billed(event.stream_ms));
             }

@@ -90,17 +90,22 @@ impl<'a> Candidates<'a> {
         self.call.relevances.iter().enumerate().filter(is_invalid).count() as u32
     }
 
-    /// An example of an invalid relevance, for the status. There is one only if most relevances are invalid, and the
-    /// valid candidates all fit into a slate of this length.
-    pub(super) fn typical_invalid(&self, slate_length: usize) -> Option<f64> {
+    /// An example of an invalid relevance, for the status. There is one only if the valid candidates all fit into a slate of
+    /// this length, and are fewer than the invalid ones. The first `own_tracks` candidates may lack a relevance.
+    pub(super) fn typical_invalid(&self, slate_length: usize, own_tracks: usize) -> Option<f64> {
         if !self.has_invalid {
             return None;
         }
-        let usable = self.relevances.iter().filter(|relevance| !relevance.is_nan()).count();
-        if usable > slate_length || 2 * usable >= self.distinct() {
+        let given = &self.call.relevances;
+        let is_excused = |position: usize| position < own_tracks && given[position].is_nan();
+        let is_valid = |position: &usize| !self.relevances[*position].is_nan() || is_excused(*position);
+        let valid = (0..self.len()).filter(is_valid).count();
+        if valid > slate_length || 2 * valid >= self.distinct() {
             return None;
         }
-        self.call.relevances.iter().copied().find(|relevance| !(0.0..=RELEVANCE_MAX).contains(relevance))
+        let is_example =
+            |position: &usize| !(0.0..=RELEVANCE_MAX).contains(&given[*position]) && !is_excused(*position);
+        (0..self.len()).find(is_example).map(|position| given[position])
     }
 
     /// The relevances as the caller gave them.
@@ -205,13 +210,14 @@ mod tests {
             (&[0.9, 0.8, 0.7, -1.0, -1.0, -1.0, -1.0], 0, 4, None),
             (&[2e6, 3e6, 4e6], 0, 0, Some(2e6)),
             (&[f64::NAN, 0.8, 0.7, f64::NAN], 2, 1, None),
+            (&[f64::NAN, f64::NAN, 0.7], 2, 0, None),
         ] {
             let named: Vec<(&str, f64)> =
                 ["a", "b", "c", "d", "e", "f", "g"].into_iter().zip(relevances.to_vec()).collect();
             let [request, _] = both_forms(&named);
             let candidates = Candidates::of(&request);
             assert_eq!(
-                (candidates.invalid(own_tracks), candidates.typical_invalid(2)),
+                (candidates.invalid(own_tracks), candidates.typical_invalid(2, own_tracks)),
                 (invalid, typical),
                 "{named:?}"
             );

@@ -119,6 +119,10 @@ impl<'a> FanOut<'a> {
     fn request_shard(&mut self, shard: ShardId, route: Route, next: &mut NodeShards) {
         self.routes.insert(shard, route);
         match route {
+            // The other nodes are probably overloaded too, and their Raft messages would wait behind these calls.
+            Route::Remote(_) if self.router.workload.is_overloaded() => {
+                self.scoring.coverage.set_missing(shard, MissingReason::Overloaded);
+            }
             Route::Remote(node) => next.entry(node).or_default().put(shard),
             Route::Local => self.score_locally(shard),
             Route::NoLeader => self.scoring.coverage.set_missing(shard, MissingReason::NoLeader),

@@ -19,7 +19,11 @@ impl Router {
         let Scoring { call, candidates, surface, .. } = scoring;
         let surface = Surface::Named(&call.fields.surface, surface.hash);
         let mut counts = Counts::of([(Step::Requests, 1)]);
-        if let Some(relevance) = candidates.typical_invalid(scoring.organic.length()) {
+        let length = scoring.organic.length();
+        let own_tracks = if call.fields.own_slate { length } else { 0 };
+        if placed.placements.is_empty()
+            && let Some(relevance) = candidates.typical_invalid(length, own_tracks)
+        {
             return self.funnels.count_loss(surface, counts, Step::Valid, || Cause::Relevance(relevance));
         }
         counts[Step::Valid] = 1;

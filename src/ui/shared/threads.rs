@@ -1,4 +1,4 @@
-//! Runtimes for work that must not delay the answers to rankers.
+//! Runtimes for kinds of work that must not queue behind each other.
 
 use std::io;
 
@@ -20,6 +20,12 @@ impl Threads {
     /// requests, each request would wait for all of them.
     pub fn for_actors() -> io::Result<Self> {
         Self::start(Builder::new_multi_thread().thread_name("actors"))
+    }
+
+    /// In a traffic peak, slates arrive faster than the node can answer them. On the cluster's runtime, Raft's heartbeats
+    /// would wait behind them.
+    pub fn for_slates() -> io::Result<Self> {
+        Self::start(Builder::new_multi_thread().thread_name("slates"))
     }
 
     /// A page takes as long as dozens of score requests, so these threads also have a lower priority.

@@ -538,11 +538,24 @@ pub struct BackupRecords {
     pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// What to read beside the condition.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadConditionRequest {
     /// The shard whose busiest campaigns are wanted.
     #[prost(uint32, optional, tag = "1")]
     pub busiest_of_shard: ::core::option::Option<u32>,
+    /// What the directory's leader has found in its previous round.
+    #[prost(message, optional, tag = "2")]
+    pub verdict: ::core::option::Option<Verdict>,
+}
+/// The part of the cluster's status that every node shows in its metrics.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Verdict {
+    /// The kind of each finding.
+    #[prost(string, repeated, tag = "1")]
+    pub kinds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The zones whose loss would stop a shard or the directory.
+    #[prost(uint32, tag = "2")]
+    pub critical_zones: u32,
 }
 /// The condition of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -622,12 +635,15 @@ pub struct ReadConditionResponse {
     /// The node's part of each surface's funnel.
     #[prost(message, repeated, tag = "25")]
     pub funnels: ::prost::alloc::vec::Vec<SurfaceFunnel>,
-    /// True if the node has counted for the funnel's whole window.
-    #[prost(bool, tag = "26")]
-    pub has_whole_window: bool,
     /// What the campaigns that the node leads should deliver.
     #[prost(message, optional, tag = "27")]
     pub due: ::core::option::Option<DuePlays>,
+    /// The part of the funnel's window whose counts the node has lost by a restart.
+    #[prost(uint64, tag = "28")]
+    pub uncounted_ms: u64,
+    /// The recent rate of slates that the node refused because it was overloaded.
+    #[prost(uint64, tag = "29")]
+    pub refused_slates_per_second: u64,
 }
 /// What one node has counted of a surface. Each list has one entry for each step of the funnel.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

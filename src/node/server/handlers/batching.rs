@@ -29,6 +29,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use super::backlog::Backlog;
+
 /// How long an overloaded node holds bytes back.
 const DELAY: Duration = Duration::from_millis(1);
 /// A write this soon after the previous one shows that the connection has further requests in the queue.
@@ -40,6 +42,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Batching {
     io: Box<dyn Io>,
     is_overloaded: Arc<AtomicBool>,
+    backlog: Arc<Backlog>,
     batch: BytesMut,
     due: Option<BoxFuture<'static, ()>>,
     /// Writes before this time are held back.
@@ -47,8 +50,8 @@ pub(super) struct Batching {
 }
 
 impl Batching {
-    pub(super) fn new(io: Box<dyn Io>, is_overloaded: Arc<AtomicBool>) -> Self {
-        Self { io, is_overloaded, batch: BytesMut::new(), due: None, busy_until: Instant::now() }
+    pub(super) fn new(io: Box<dyn Io>, is_overloaded: Arc<AtomicBool>, backlog: Arc<Backlog>) -> Self {
+        Self { io, is_overloaded, backlog, batch: BytesMut::new(), due: None, busy_until: Instant::now() }
     }
 
     fn poll_write_batch(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -82,7 +85,8 @@ impl Batching {
 
 impl AsyncRead for Batching {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(cx, buf)
+        let Self { io, is_overloaded, backlog, .. } = &mut *self;
+        backlog.poll_read(Pin::new(io), is_overloaded.load(Ordering::Relaxed), cx, buf)
     }
 }
 
@@ -128,19 +132,21 @@ impl AsyncWrite for Batching {
 
 #[cfg(test)]
 mod tests {
-    use futures::{StreamExt as _, stream};
-    use hyper_util::rt::TokioIo;
+    use hyper_util::{
+        rt::{TokioExecutor, TokioIo},
+        server::conn::auto::Builder,
+        service::TowerToHyperService,
+    };
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    use tonic::transport::{Endpoint, Server};
+    use tonic::transport::Endpoint;
     use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
 
     use super::*;
-    use crate::handlers::incoming::Connection;
 
     #[tokio::test(start_paused = true)]
     async fn a_write_waits_for_other_tasks_only_if_it_closely_follows_another_one() {
         let (here, mut client) = tokio::io::duplex(64);
-        let mut batching = Batching::new(Box::new(here), Arc::default());
+        let mut batching = Batching::new(Box::new(here), Arc::default(), Arc::default());
         for _ in 0..2 {
             batching.write_all(b"a").await.unwrap();
             assert_eq!(client.read_u8().now_or_never().unwrap().unwrap(), b'a');
@@ -160,7 +166,7 @@ mod tests {
     async fn bytes_are_held_back_under_overload_and_keep_their_order() {
         let (here, mut client) = tokio::io::duplex(64);
         let is_overloaded = Arc::new(AtomicBool::new(true));
-        let mut batching = Batching::new(Box::new(here), Arc::clone(&is_overloaded));
+        let mut batching = Batching::new(Box::new(here), Arc::clone(&is_overloaded), Arc::default());
         batching.write_all(b"a").await.unwrap();
         batching.flush().await.unwrap();
         assert!(client.read_u8().now_or_never().is_none());
@@ -184,11 +190,12 @@ mod tests {
 
     async fn check_health_repeatedly(is_overloaded: bool) {
         let (here, there) = tokio::io::duplex(1 << 16);
-        let batching = Batching::new(Box::new(here), Arc::new(is_overloaded.into()));
-        let connection = Connection::new(Box::new(batching), None);
-        let incoming = stream::iter([io::Result::Ok(connection)]).chain(stream::pending());
+        let batching = Batching::new(Box::new(here), Arc::new(is_overloaded.into()), Arc::default());
         let (_reporter, health) = tonic_health::server::health_reporter();
-        tokio::spawn(Server::builder().add_service(health).serve_with_incoming(incoming));
+        tokio::spawn(async move {
+            let service = TowerToHyperService::new(health);
+            Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(batching), service).await
+        });
         let mut pipe = Some(there);
         let connector = tower::service_fn(move |_| {
             std::future::ready(pipe.take().map(TokioIo::new).ok_or_else(|| io::Error::other("one connection only")))

@@ -10,7 +10,7 @@ use std::{
 };
 
 use andante_management::requests::error;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::Status;
 use tower::{Layer, Service};
 
@@ -26,6 +26,11 @@ pub(super) struct HomeLayer(HeaderValue);
 impl HomeLayer {
     pub(super) fn new(cluster_id: &[u8; 16]) -> Self {
         Self(HeaderValue::try_from(hexadecimal(cluster_id)).expect("digits are refused as a header"))
+    }
+
+    /// Names the cluster in an answer that does not pass this layer.
+    pub(super) fn name_cluster(self, answer: &mut HeaderMap) {
+        answer.insert(CLUSTER, self.0);
     }
 }
 

@@ -1,4 +1,4 @@
-//! Incoming connections for tonic and axum: bounded, counted, with TLS if configured. Those that say nothing lose their
+//! Incoming connections for gRPC and HTTP: bounded, counted, with TLS if configured. Those that say nothing lose their
 //! place.
 
 use std::{
@@ -26,9 +26,6 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_rustls::TlsAcceptor;
-use tonic::transport::server::Connected;
-
-use super::batching::Batching;
 
 /// Pause after a failed accept. Its usual cause, a lack of file descriptors, lasts longer than an immediate retry.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -151,9 +148,13 @@ impl Connection {
         Self { is_of_page: true, person, ..Self::new(io, None) }
     }
 
-    /// The same connection, with its writes batched while this flag is set.
-    pub(super) fn batching(self, is_overloaded: Arc<AtomicBool>) -> Self {
-        Self { io: Box::new(Batching::new(self.io, is_overloaded)), ..self }
+    pub(super) fn arrival(&self) -> Arrival {
+        Arrival {
+            lacks_tls: self.lacks_tls,
+            is_of_page: self.is_of_page,
+            is_spare: self.is_spare,
+            person: self.person.clone(),
+        }
     }
 
     /// How long its client may be silent at first, if it may usually be silent for this time.
@@ -274,19 +275,6 @@ pub(crate) struct Arrival {
     pub(crate) is_spare: bool,
     /// The person for whom the page calls. It belongs to the connection, so no header of a call can claim it.
     pub(crate) person: Option<Arc<Person>>,
-}
-
-impl Connected for Connection {
-    type ConnectInfo = Arrival;
-
-    fn connect_info(&self) -> Arrival {
-        Arrival {
-            lacks_tls: self.lacks_tls,
-            is_of_page: self.is_of_page,
-            is_spare: self.is_spare,
-            person: self.person.clone(),
-        }
-    }
 }
 
 impl AsyncRead for Connection {

@@ -5,7 +5,8 @@
 //! - `validate_scores`: the checks of the score path.
 //! - `call`: what all RPCs share: deadline, admission, metrics, span, panics. `jobs`: tells admission who calls, and
 //!   sends long replies.
-//! - `incoming`, `connections`: TLS, limits and the end of connections. `batching`: their writes under overload.
+//! - `incoming`, `connections`: TLS, limits and the end of connections. `dispatch`: where their requests run.
+//!   `backlog`, `batching`: their reads and writes under overload.
 //! - `http`, `monitor`: HTTP. `pages`: the place of the console on the gRPC port.
 //! - `auth`: authorization. `contract`: refuses calls that no handler understands. `home`: and those that are meant for
 //!   another cluster.
@@ -17,6 +18,7 @@
 
 mod access;
 mod auth;
+mod backlog;
 mod backup;
 mod batching;
 mod call;
@@ -26,6 +28,7 @@ mod codec;
 mod connections;
 mod contract;
 mod details;
+mod dispatch;
 mod feed;
 mod forecast;
 mod health;

@@ -1,7 +1,7 @@
 //! `SlateService`. It is a layer in front of the other services, so that it needs no routing and can have its own codec.
 
 use std::{
-    sync::{Arc, LazyLock},
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -10,7 +10,6 @@ use andante_base::{
     feature,
     funnel::{Counts, Step},
     rpc::{Method, Pool},
-    work::Refused,
 };
 use andante_campaign::{spec::is_surface, token::surface_hash};
 use andante_management::{ReadError, requests::error::ApiError};
@@ -18,16 +17,16 @@ use andante_router::{
     FinishCall, ScoresCall, SlateCall,
     funnel::{Cause, Surface},
 };
+use bytes::Bytes;
 use futures::future::{BoxFuture, Either};
-use http::HeaderMap;
-use tokio::time::Instant;
-use tonic::{Code, Request, Response, Status, body::Body, metadata::MetadataMap};
+use prost::DecodeError;
+use tonic::{Code, Request, Response, Status, body::Body};
 use tonic_types::FieldViolation;
 use tower::{Layer, Service, service_fn};
 
 use super::{
-    call::{self, Api},
-    codec::grpc,
+    call::Api,
+    codec::{IntoBytes, grpc},
     validate_scores,
 };
 
@@ -36,10 +35,10 @@ const QUOTED_CHARS_MAX: usize = 40;
 
 const METHODS: [Method; 3] = [Method::BuildSlate, Method::GetScores, Method::FinishSlate];
 
-/// The headers that refuse a request under overload. Encoding them each time would cost too much.
-static REFUSAL: LazyLock<HeaderMap> = LazyLock::new(|| {
-    Status::from(ApiError::from(Refused::Overload(Pool::Scores))).into_http::<()>().into_parts().0.headers
-});
+/// The method of a request, if it belongs to `SlateService`.
+pub(super) fn method_of(request: &http::Request<Body>) -> Option<Method> {
+    METHODS.into_iter().find(|method| method.path() == request.uri().path())
+}
 
 #[derive(Clone)]
 pub(super) struct ScoreLayer(pub(super) Arc<Api>);
@@ -48,44 +47,15 @@ impl<S> Layer<S> for ScoreLayer {
     type Service = ScoreService<S>;
 
     fn layer(&self, others: S) -> ScoreService<S> {
-        ScoreService { api: self.0.clone(), others, cloned: None }
+        ScoreService { api: self.0.clone(), others }
     }
 }
 
 /// Answers the calls of `SlateService`, and passes all other calls on.
+#[derive(Clone)]
 pub(super) struct ScoreService<S> {
     api: Arc<Api>,
     others: S,
-    /// When this clone was made, if it has not been called yet.
-    cloned: Option<Instant>,
-}
-
-/// Measures how long a request waits for a processor, which tonic does not report. tonic clones the service when it reads
-/// the request, and calls the clone when the request's task first runs.
-impl<S: Clone> Clone for ScoreService<S> {
-    fn clone(&self) -> Self {
-        Self { api: Arc::clone(&self.api), others: self.others.clone(), cloned: Some(Instant::now()) }
-    }
-}
-
-impl<S> ScoreService<S> {
-    /// The refusal of a request that has waited too long. It is made before the request's message is read.
-    fn shed(&mut self, method: Method, headers: &mut HeaderMap) -> Option<http::Response<Body>> {
-        let waited = self.cloned.take().map(|cloned| cloned.elapsed()).unwrap_or_default();
-        let timeout = || {
-            let metadata = MetadataMap::from_headers(std::mem::take(headers));
-            let timeout = call::timeout(&metadata).ok().flatten();
-            *headers = metadata.into_headers();
-            timeout
-        };
-        let node = &self.api.node;
-        node.workload().sheds_after(method.pool(), waited, timeout).then(|| {
-            node.metrics().rpc.begin(method).finish(Code::ResourceExhausted, waited.as_micros() as u64);
-            let mut refusal = http::Response::default();
-            refusal.headers_mut().clone_from(&REFUSAL);
-            refusal
-        })
-    }
 }
 
 impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<http::Request<Body>>
@@ -99,29 +69,54 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
         self.others.poll_ready(cx)
     }
 
-    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let path = request.uri().path();
-        let Some(method) = METHODS.into_iter().find(|method| method.path() == path) else {
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let Some(method) = method_of(&request) else {
             return Either::Right(self.others.call(request));
         };
-        if let Some(refusal) = self.shed(method, request.headers_mut()) {
-            return Either::Left(Box::pin(async { Ok(refusal) }));
-        }
         let api = self.api.clone();
         if method == Method::BuildSlate {
             Either::Left(Box::pin(async move {
-                Ok(grpc(SlateCall::decode).unary(service_fn(|call| build_slate(&api, call)), request).await)
+                Ok(answer(&api, method, request, SlateCall::decode, |call| build_slate(&api, call)).await)
             }))
         } else if method == Method::GetScores {
             Either::Left(Box::pin(async move {
-                Ok(grpc(ScoresCall::decode).unary(service_fn(|call| get_scores(&api, call)), request).await)
+                Ok(answer(&api, method, request, ScoresCall::decode, |call| get_scores(&api, call)).await)
             }))
         } else {
             Either::Left(Box::pin(async move {
-                Ok(grpc(FinishCall::decode).unary(service_fn(|call| finish_slate(&api, call)), request).await)
+                Ok(answer(&api, method, request, FinishCall::decode, |call| finish_slate(&api, call)).await)
             }))
         }
     }
+}
+
+/// Reads a request's message, and gives it to its handler. The handler counts the call. A call that its caller has given up
+/// before that is counted here, because the metrics would otherwise miss a node that stalls.
+async fn answer<Call: Send + 'static, Reply: IntoBytes + Send + 'static, Answer>(
+    api: &Api,
+    method: Method,
+    request: http::Request<Body>,
+    decode: fn(Bytes) -> Result<Call, DecodeError>,
+    handler: impl Fn(Request<Call>) -> Answer,
+) -> http::Response<Body>
+where
+    Answer: Future<Output = Result<Response<Reply>, Status>>,
+{
+    let mut unread = Some(api.node.metrics().rpc.begin(method));
+    let service = service_fn(|call| {
+        if let Some(count) = unread.take() {
+            count.discard();
+        }
+        handler(call)
+    });
+    let response = grpc(decode).unary(service, request).await;
+    if let Some(count) = unread {
+        let status = Status::from_header_map(response.headers()).unwrap_or_else(|| Status::cancelled(""));
+        // tonic describes a request that ended before its message in these words.
+        let is_given_up = status.message().starts_with("Missing request message");
+        count.finish(if is_given_up { Code::Cancelled } else { status.code() }, 0);
+    }
+    response
 }
 
 async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<v1::BuildSlateResponse>, Status> {

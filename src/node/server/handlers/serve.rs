@@ -16,13 +16,11 @@ use andante_base::{access::ServerTls, pages::Pages};
 use andante_cluster::env::{Env, Incoming};
 use andante_macros::boxed;
 use anyhow::Context as _;
-use futures::{
-    FutureExt as _, StreamExt as _,
-    future::{BoxFuture, ready},
-    stream,
-};
+use futures::{FutureExt as _, future::BoxFuture, stream};
 use tokio::{sync::watch, time::timeout};
-use tonic::{codec::CompressionEncoding::Gzip, transport::Server};
+use tokio_util::task::AbortOnDropHandle;
+use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
+use tower::ServiceBuilder;
 
 use super::{
     access::AccessHandler,
@@ -33,12 +31,13 @@ use super::{
     cluster::ClusterHandler,
     connections::{Ages, serve_each},
     details::DetailsLayer,
+    dispatch::Dispatcher,
     feed::FeedHandler,
     forecast::ForecastHandler,
     health::HealthHandler,
     home::HomeLayer,
     http,
-    incoming::{Connection, connections},
+    incoming::connections,
     jobs::JobsLayer,
     opt_in::OptInHandler,
     outcome::OutcomeHandler,
@@ -50,20 +49,6 @@ use super::{
     witness::Witness,
 };
 use crate::node::Node;
-
-/// Requests at once on one connection, so that one client can't use up the node's memory.
-const STREAMS_PER_CONNECTION_MAX: u32 = 1_024;
-/// Requests that a client has given up before the node, which may have stood still for a moment, came to them. Beyond
-/// this number HTTP/2 breaks the connection with all its requests. A busy client makes fewer in a second.
-const GIVEN_UP_REQUESTS_MAX: usize = 8_192;
-/// HTTP/2 windows: a batch of outcomes fits without waiting for window updates.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
-/// Idle connections get a ping, and are closed if it is not answered.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes of a request's headers.
-const HEADER_BYTES_MAX: u32 = 16 << 10;
 
 /// After this time a node serves even if its catalog is not in sync with every shard.
 pub(super) const WARM_UP_MAX: Duration = Duration::from_secs(10);
@@ -174,21 +159,15 @@ pub async fn serve<'a>(
     let reflection_v1alpha = reflection().build_v1alpha().context(failed)?;
 
     let (pages, from_pages) = pages::start(config.pages, node.workload());
-    let router = Server::builder()
-        .accept_http1(pages.has_pages())
-        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-        .http2_max_pending_accept_reset_streams(Some(GIVEN_UP_REQUESTS_MAX))
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
+    let has_pages = pages.has_pages();
+    let layers = ServiceBuilder::new()
         .layer(pages)
         .layer(HomeLayer::new(&node.info().cluster_id))
         .layer(DetailsLayer)
         .layer(AuthLayer::new(Arc::clone(&node), config.auth))
         .layer(ScoreLayer(Arc::clone(&api)))
-        .layer(JobsLayer::new(Arc::clone(node.workload())))
+        .layer(JobsLayer::new(Arc::clone(node.workload())));
+    let routes = Routes::default()
         .add_service(service!(OutcomeServiceServer::new(OutcomeHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(CampaignServiceServer::new(CampaignHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
         .add_service(service!(OptInServiceServer::new(OptInHandler(Arc::clone(&api))), MESSAGE_BYTES_MAX))
@@ -203,18 +182,14 @@ pub async fn serve<'a>(
         .add_service(health_server)
         .add_service(service!(reflection_v1, MESSAGE_BYTES_MAX))
         .add_service(service!(reflection_v1alpha, MESSAGE_BYTES_MAX));
-    // Each connection has a server of its own: one server would end the connections of a moment in one moment.
-    let serve_one = move |connection: Connection, leave: BoxFuture<'static, ()>| -> BoxFuture<'static, ()> {
-        let alone = stream::once(ready(io::Result::Ok(connection))).chain(stream::pending());
-        // Errors of the connection are tonic's to handle.
-        router.clone().serve_with_incoming_shutdown(alone, leave).map(drop).boxed()
-    };
+    let dispatcher = Dispatcher::new(Arc::clone(&node), layers.service(routes.prepare()), has_pages);
+    let serve_one = move |connection, leave| Arc::clone(&dispatcher).serve(connection, leave).boxed();
     let tls = config.tls.as_ref();
     let accepted = connections(listeners.grpc, config.max_connections as usize, tls, node.metrics(), draining.clone());
-    let is_overloaded = node.workload().overload_flag();
-    let accepted = accepted.map(move |connection| connection.batching(Arc::clone(&is_overloaded)));
     let ages = Ages { usual: config.connection_age, rng: Arc::clone(&env.rng) };
     let grpc = serve_each(stream::select(accepted, from_pages), ages, draining.clone(), serve_one);
+    // A socket belongs to the runtime that accepts it, so its slates need no other thread.
+    let grpc = AbortOnDropHandle::new(node.slate_runtime().spawn(grpc));
     let http = http::serve(listeners.http, Arc::clone(&node), draining);
 
     let mut grpc = std::pin::pin!(grpc);
@@ -227,7 +202,7 @@ pub async fn serve<'a>(
         }
     };
     tokio::select! {
-        () = &mut grpc => anyhow::bail!("gRPC stopped unexpectedly"),
+        _ = &mut grpc => anyhow::bail!("gRPC stopped unexpectedly"),
         () = &mut http => anyhow::bail!("HTTP stopped unexpectedly"),
         () = until_shutdown => {}
     }
@@ -235,7 +210,7 @@ pub async fn serve<'a>(
     health.send_replace(false);
     // Other nodes take over leadership first; connections are served meanwhile.
     tokio::select! {
-        () = &mut grpc => anyhow::bail!("gRPC stopped unexpectedly"),
+        _ = &mut grpc => anyhow::bail!("gRPC stopped unexpectedly"),
         () = &mut http => anyhow::bail!("HTTP stopped unexpectedly"),
         () = node.hand_over() => {}
     }

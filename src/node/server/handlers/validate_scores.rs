@@ -18,6 +18,8 @@ pub(super) const LISTENER_BYTES_MAX: usize = 128;
 const MODEL_BYTES_MAX: usize = 64;
 /// Bytes of the salt of a hold-out group.
 const SALT_BYTES_MAX: usize = 256;
+/// The entries of a history. The clients keep at most 2,000.
+const HISTORY_ENTRIES_MAX: usize = 10_000;
 /// The times that a history may have. They exclude today's time in seconds and in microseconds.
 const HISTORY_TIMES_MS: Range<u64> = 100_000_000_000..100_000_000_000_000;
 
@@ -64,6 +66,9 @@ fn check_pins(bad: &mut Violations, request: &v1::BuildSlateRequest) {
 
 /// Checks a history, and names only its first invalid entry. A time in another unit would silently disable a cap.
 fn check_history<'a>(bad: &mut Violations, mut campaigns: impl ExactSizeIterator<Item = &'a str>, times_ms: &[u64]) {
+    let count = campaigns.len();
+    let why = || format!("must have at most {HISTORY_ENTRIES_MAX} entries, but has {count}. Leave out the oldest ones");
+    bad.check(count <= HISTORY_ENTRIES_MAX, || "history.campaigns".into(), why);
     let why = || format!("must have as many entries as `campaigns` ({}), but has {}", campaigns.len(), times_ms.len());
     bad.check(campaigns.len() == times_ms.len(), || "history.times_ms".into(), why);
     if let Some(i) = campaigns.position(|name| !is_name(name)) {

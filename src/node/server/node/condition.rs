@@ -8,7 +8,7 @@ use std::{
 use andante_base::{
     metrics::{CallWindow, Metrics},
     records::{
-        ReadConditionRequest, ReadConditionResponse,
+        ReadConditionRequest, ReadConditionResponse, Verdict,
         condition_service_client::ConditionServiceClient,
         condition_service_server::{ConditionService, ConditionServiceServer},
     },
@@ -19,8 +19,11 @@ use andante_router::topology::Topology;
 use andante_status::{Condition, Difference, agrees, differences};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
+
+/// A verdict outlasts an election and the new leader's first two rounds.
+const VERDICT_LASTS: Duration = Duration::from_secs(60);
 
 /// The condition of this node, as the sampler saw it last. Clones share it.
 #[derive(Clone)]
@@ -29,6 +32,8 @@ pub(super) struct OwnCondition {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     calls: Arc<Mutex<CallWindow>>,
+    /// The latest verdict of the directory's leader, and when it came.
+    told: Arc<Mutex<Option<(Instant, Verdict)>>>,
     /// It is set once the node has started.
     topology: Arc<OnceLock<Weak<Topology>>>,
 }
@@ -41,6 +46,7 @@ impl OwnCondition {
             sampled,
             clock,
             metrics,
+            told: Arc::default(),
             topology: Arc::default(),
             calls: Arc::new(Mutex::new(CallWindow::new(Instant::now()))),
         }
@@ -65,17 +71,29 @@ impl OwnCondition {
         self.clock.memory_bytes()
     }
 
-    /// Its limit, or 0 if there is none.
-    pub(super) fn memory_limit_bytes(&self) -> u64 {
-        self.clock.memory_limit_bytes().unwrap_or(0)
+    /// Its limit, if that is known.
+    pub(super) fn memory_limit_bytes(&self) -> Option<u64> {
+        self.clock.memory_limit_bytes()
     }
 
-    /// That limit, or else the memory of the machine.
-    pub(super) fn usable_memory_bytes(&self) -> Option<u64> {
-        self.clock.usable_memory_bytes()
+    /// What the directory's leader has found lately, together with this node's own findings.
+    pub(super) fn known_verdict(&self) -> Verdict {
+        let mut verdict = match &*self.told.lock() {
+            Some((at, verdict)) if at.elapsed() < VERDICT_LASTS => verdict.clone(),
+            _ => Verdict::default(),
+        };
+        for finding in &self.sampled.lock().findings {
+            if !verdict.kinds.contains(&finding.kind) {
+                verdict.kinds.push(finding.kind.clone());
+            }
+        }
+        verdict
     }
 
     fn now(&self, asked: ReadConditionRequest) -> Condition {
+        if let Some(verdict) = asked.verdict {
+            *self.told.lock() = Some((Instant::now(), verdict));
+        }
         let describe =
             |shard| Some(super::busiest::describe(self.topology.get()?.upgrade()?.shards.get(ShardId(shard))?));
         let busiest = asked.busiest_of_shard.and_then(describe).unwrap_or_default();
@@ -93,9 +111,20 @@ impl OwnCondition {
         self.ask_all(host, ReadConditionRequest::default(), deadline).await
     }
 
+    /// The same, and gives this verdict to those nodes.
+    pub(super) async fn and_others_told(
+        &self,
+        host: &Host,
+        verdict: Option<Verdict>,
+        deadline: Instant,
+    ) -> BTreeMap<NodeId, Condition> {
+        self.ask_all(host, ReadConditionRequest { verdict, ..ReadConditionRequest::default() }, deadline).await
+    }
+
     /// What the leader of a shard says about its busiest campaigns and owners.
     pub(super) async fn busiest(&self, host: &Host, shard: ShardId, deadline: Instant) -> Vec<String> {
-        let conditions = self.ask_all(host, ReadConditionRequest { busiest_of_shard: Some(shard.0) }, deadline).await;
+        let question = ReadConditionRequest { busiest_of_shard: Some(shard.0), verdict: None };
+        let conditions = self.ask_all(host, question, deadline).await;
         conditions.into_values().flat_map(|condition| condition.busiest).collect()
     }
 
@@ -105,12 +134,13 @@ impl OwnCondition {
         question: ReadConditionRequest,
         deadline: Instant,
     ) -> BTreeMap<NodeId, Condition> {
+        let question = &question;
         let asked = host.nodes_to_ask().into_iter().map(|node| async move {
             if node == host.identity().node_id {
-                return Some((node, self.now(question)));
+                return Some((node, self.now(question.clone())));
             }
             let mut client = ConditionServiceClient::new(host.peer(node)?);
-            let mut request = Request::new(question);
+            let mut request = Request::new(question.clone());
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let answer = timeout_at(deadline, client.read_condition(request)).await.ok()?.ok()?;
             Some((node, answer.into_inner()))

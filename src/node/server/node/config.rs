@@ -51,6 +51,9 @@ pub struct NodeConfig {
     pub observer: Option<Arc<dyn BookObserver>>,
     /// The runtime of the campaigns' actors; `None`: the caller's. With one of their own, requests don't wait for them.
     pub actors: Option<Handle>,
+    /// The runtime of the clients' connections and their slates; `None`: the caller's. With one of their own, an overload
+    /// delays neither Raft nor any other call.
+    pub slates: Option<Handle>,
 }
 
 impl NodeConfig {
@@ -72,6 +75,7 @@ impl NodeConfig {
             client_port: 0,
             observer: None,
             actors: None,
+            slates: None,
         }
     }
 

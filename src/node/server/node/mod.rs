@@ -61,6 +61,7 @@ use andante_router::{Router, exchange::Exchange, topology::Topology};
 use prost::Message;
 use ractor::ActorRef;
 use tokio::{
+    runtime::Handle,
     task::JoinHandle,
     time::{Duration, Instant},
 };
@@ -113,6 +114,7 @@ pub struct Node {
     clock: Arc<NodeClock>,
     metrics: Arc<Metrics>,
     workload: Arc<Workload>,
+    slate_runtime: Handle,
     settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
     supervisor: ActorRef<NodeMessage>,
@@ -131,6 +133,10 @@ pub struct Node {
 }
 
 impl Node {
+    pub(crate) fn slate_runtime(&self) -> &Handle {
+        &self.slate_runtime
+    }
+
     /// Whether it knows the access tokens, and its catalog has been in sync with every shard, so that its replies to
     /// Score can be complete.
     pub(crate) fn has_been_in_sync(&self) -> bool {

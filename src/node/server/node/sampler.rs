@@ -52,6 +52,7 @@ async fn sample(sampled: Arc<Sampled>) {
     metrics.build.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     let mut before = LogStats::default();
     let mut scores = Rate::default();
+    let mut refusals = Rate::default();
     let mut watch = CertificateWatch::default();
     let mut findings = OwnFindings::default();
     let surfaces = CachedNames::default();
@@ -71,11 +72,13 @@ async fn sample(sampled: Arc<Sampled>) {
         let (authority_revision, certificates) = watch.sample(host, access, metrics, clock.wall_ms());
         let clock_untrusted = !clock.trusted() || topology.shards.iter().any(|shard| shard.time_ahead());
         let scored = metrics.rpc.count(Method::FinishSlate) + metrics.rpc.count(Method::BuildSlate);
-        super::caps::sample(topology, condition.usable_memory_bytes());
+        super::caps::sample(topology, condition.memory_limit_bytes());
         let directory = host.directory().borrow().clone();
         condition.set(Condition {
             funnels: router.funnels.sample(&surfaces.get(&directory)),
-            has_whole_window: router.funnels.has_whole_window(),
+            // Before its first start, other nodes had this node's traffic.
+            uncounted_ms: if host.identity().boot_id > 1 { router.funnels.uncounted_ms() } else { 0 },
+            refused_slates_per_second: refusals.per_second(Instant::now(), metrics.refused_slates()),
             due: Some(management.due_plays()),
             findings: findings.sample(&sampled).into_iter().map(Into::into).collect(),
             has_other_data: host.unfit() == Some(Unfit::OtherData),
@@ -104,7 +107,7 @@ async fn sample(sampled: Arc<Sampled>) {
         });
         metrics.cut_off.set(host.is_out_of_service().into());
         metrics.unfit.set(host.unfit().is_some().into());
-        metrics.memory_limit.set(condition.memory_limit_bytes().cast_signed());
+        metrics.memory_limit.set(condition.memory_limit_bytes().unwrap_or(0).cast_signed());
         metrics.dropped_log_lines.inc_by(telemetry::dropped_lines().saturating_sub(metrics.dropped_log_lines.get()));
         for (task, restarts) in host.tasks().restarts() {
             let counter = metrics.task_restarts.get_or_create(&[("task", task)]);

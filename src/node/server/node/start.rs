@@ -130,11 +130,12 @@ impl Node {
                 host.tasks().vital("hand_over_counts", router.counters.clone().hand_over_when_leaving(host.clone())),
             );
         }
-        tasks.extend([
-            week_follower,
-            host.tasks().vital("store_time", time_file.clone().keep_stored()),
-            host.tasks().vital("probe_load", workload.clone().probe(env.clock.clone())),
-        ]);
+        let slate_runtime = config.slates.clone().unwrap_or_else(Handle::current);
+        let probe = {
+            let _entered = slate_runtime.enter();
+            host.tasks().vital("probe_load", workload.clone().probe())
+        };
+        tasks.extend([week_follower, host.tasks().vital("store_time", time_file.clone().keep_stored()), probe]);
         let mut node = Node {
             week_recorder: WeekRecorder::new(host.clone(), router.clone(), clock.clone()),
             info,
@@ -146,6 +147,7 @@ impl Node {
             clock,
             metrics,
             workload,
+            slate_runtime,
             settings,
             cluster_settings,
             supervisor,

@@ -89,6 +89,10 @@ impl Usual {
         Self { certain: certain as f64, likely: yesterday.max(median).min(last_week) as f64 }
     }
 
+    fn times(self, share: f64) -> Self {
+        Self { certain: share * self.certain, likely: share * self.likely }
+    }
+
     /// The requests of a window at this time of the day.
     fn of_window(past: &SurfaceHistory, now_ms: u64) -> Self {
         let same_hours = (1..=WEEK_DAYS).filter_map(|day| (now_ms / HOUR_MS).checked_sub(day * DAY_HOURS));
@@ -115,18 +119,20 @@ impl Usual {
 
 /// The surfaces whose requests have collapsed.
 pub(super) fn collapses<'a>(observed: &Observed, history: &'a FunnelHistory) -> Vec<Collapse<'a>> {
-    if observed.due.campaigns == 0 || !observed.is_whole {
+    if observed.due.campaigns == 0 {
         return Vec::new();
     }
     let now_ms = observed.now_ms;
-    let of_service = history.service.as_ref().map(|past| Usual::of_window(past, now_ms)).unwrap_or_default();
+    // A restart must not hide a silence, so the counts that remain are compared with their share of what is usual.
+    let expected = |past: &SurfaceHistory| Usual::of_window(past, now_ms).times(observed.counted_share);
+    let of_service = history.service.as_ref().map(expected).unwrap_or_default();
     let service_lacks = of_service.likely - observed.service.window[Step::Requests] as f64;
     let mut collapses = Vec::new();
     for (surface, past) in &history.surfaces {
         let traffic = observed.surfaces.get(surface);
         let requests = traffic.map_or(0, |traffic| traffic.window[Step::Requests]);
         let latest = traffic.map_or(0, |traffic| traffic.latest[Step::Requests]);
-        let usual = Usual::of_window(past, now_ms);
+        let usual = expected(past);
         let is_back = !is_low(latest as f64, usual.likely * LATEST_MS as f64 / WINDOW_MS as f64);
         let is_unusual = has_collapsed(requests as f64, usual.certain);
         // Otherwise the requests have only moved to another surface.

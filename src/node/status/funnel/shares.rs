@@ -4,7 +4,7 @@
 //! ordinary surface. The sum of all low windows in a row shows one on a quiet surface. That sum also keeps a finding about a
 //! daily log until the next log has come.
 
-use std::sync::LazyLock;
+use std::{ops::RangeInclusive, sync::LazyLock};
 
 use andante_base::{
     funnel::{Counts, LATEST_MS, Step, WINDOW_MS},
@@ -16,12 +16,13 @@ use super::{Collapse, Observed, Traffic, Weight, has_collapsed, is_low, name, re
 
 /// Each step that has a usual share, with the step before it and the share that is assumed for a new surface. A new surface
 /// is low only while it has no result at all.
-const COMPARED: [(Step, Step, f64); 5] = [
+const COMPARED: [(Step, Step, f64); 6] = [
     (Step::Valid, Step::Requests, 1.0),
     (Step::Candidates, Step::Valid, 0.1),
     (Step::Placements, Step::Candidates, 0.1),
     (Step::Played, Step::Reports, 0.2),
     (Step::Billed, Step::Played, 0.2),
+    (Step::Unbilled, Step::Heard, 0.0),
 ];
 /// The campaigns must have lost this many plays. A smaller loss may only show that some campaigns have ended.
 const DUE_PLAYS_MIN: f64 = 6.0;
@@ -30,6 +31,11 @@ const STARVED_SHARE_MIN: f64 = 0.1;
 /// Unused placements come in bursts, or at once while the plays wait for a daily log. A lack of full plays must therefore last
 /// twice as long as the longest earlier one. On a new surface, it must last until any first log has come.
 const FIRST_LOG_MS: f64 = 60.0 * 3_600_000.0;
+/// No plays are left for a later log if skips are reported for this share of the placements.
+const ALL_SKIPPED_SHARE: f64 = 0.8;
+/// The usual shares of unbilled plays that can show overbilling. Below them it would cost little. Above them, skips are
+/// reported at once while the full plays wait for a log.
+const UNBILLED_SHARES: RangeInclusive<f64> = 0.15..=0.8;
 /// The longest earlier lack keeps this share at each window, which halves it in five days.
 const GAP_KEEP: f64 = 0.999;
 /// The usual counts keep this share at each window with traffic, so they follow the last few hours.
@@ -95,6 +101,7 @@ impl<'a> Judged<'a> {
             Step::Valid if self.observed.due.campaigns == 0 => (0.0, 0.0),
             Step::Placements if self.traffic.campaigns_rest => (0.0, 0.0),
             Step::Candidates | Step::Placements => self.lacking_plays(expected - output, service, span_ms),
+            Step::Unbilled if !self.could_overbill(counts) => (0.0, 0.0),
             _ => (expected, expected),
         };
         StepEvidence { input, output, expected, due, due_everywhere }
@@ -121,6 +128,21 @@ impl<'a> Judged<'a> {
         (if explains_loss { starved } else { 0.0 }, 0.0)
     }
 
+    /// Whether a lack of unbilled plays in these counts would show overbilling. A log that brings the full plays of earlier
+    /// placements also lowers their share, but skips then still arrive.
+    fn could_overbill(&self, counts: &Counts) -> bool {
+        let is_log = counts[Step::Heard] > 2 * counts[Step::Placements];
+        self.usual_share.is_some_and(|share| UNBILLED_SHARES.contains(&share))
+            && (!is_log || counts[Step::Unbilled] == 0)
+    }
+
+    /// Whether the player has reported nearly all of the window's placements as skips.
+    fn is_all_skipped(&self) -> bool {
+        let counts = &self.traffic.window;
+        let skips = counts[Step::Heard].saturating_sub(counts[Step::Played]);
+        counts[Step::Placements] > 0 && skips as f64 >= ALL_SKIPPED_SHARE * counts[Step::Placements] as f64
+    }
+
     fn cause(&self) -> &'a str {
         &self.traffic.causes[self.step as usize].1
     }
@@ -134,7 +156,7 @@ impl<'a> Judged<'a> {
         let has_vanished = self.usual_share.is_none()
             && latest.input == 0.0
             && self.observed.service.latest[self.step] > self.traffic.latest[self.step];
-        if self.step != Step::Played && !has_vanished {
+        if (self.step != Step::Played || self.is_all_skipped()) && !has_vanished {
             if shows_collapse(&window) {
                 return Some((window, "in the last ten minutes".to_owned()));
             }
@@ -183,7 +205,7 @@ pub(super) fn collapses<'a>(observed: &'a Observed, history: &'a FunnelHistory) 
             let is_whole_service = surface.is_none() && matches!(step, Step::Valid | Step::Billed);
             let is_certain = (judged.usual_share.is_some() || is_whole_service)
                 && evidence.due_everywhere >= DUE_PLAYS_MIN
-                && step != Step::Played;
+                && !matches!(step, Step::Played | Step::Unbilled);
             let weight = if is_certain { Weight::Certain } else { Weight::Doubtful };
             let StepEvidence { input, output, expected, .. } = evidence;
             let mut figures = format!("there were {output:.0} for {input:.0} {} {span}", name(judged.before));

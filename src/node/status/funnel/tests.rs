@@ -30,6 +30,9 @@ struct Service {
     /// The further reports of unused placements in each minute, and the plays of campaigns that have stopped placing.
     unused: u64,
     starved: f64,
+    /// The further reports of skips in each minute, and the minute of the node's latest restart.
+    skips: u64,
+    restarted: Option<u64>,
 }
 
 impl Service {
@@ -37,7 +40,10 @@ impl Service {
         let mut funnels = BTreeMap::new();
         for (age, (surfaces, _)) in self.window.iter().rev().enumerate() {
             for (surface, [requests, valid, candidates, placements, played, billed]) in surfaces {
-                let counts = [*requests, *valid, *candidates, *placements, played + self.unused, *played, *billed];
+                let heard = played + self.skips;
+                let reports = heard + self.unused;
+                let counts =
+                    [*requests, *valid, *candidates, *placements, reports, *played, *billed, heard, heard - billed];
                 let funnel = funnels.entry(*surface).or_insert_with(|| SurfaceFunnel {
                     surface: (*surface).to_owned(),
                     counts: vec![0; STEPS],
@@ -54,8 +60,9 @@ impl Service {
         let plays = self.window.last().map_or(0.0, |(_, plays)| *plays);
         let due =
             Some(DuePlays { campaigns: (plays > 0.0).into(), planned: plays, usual: plays, starved: self.starved });
-        let condition = Condition { funnels, due, has_whole_window: self.minute >= 10, ..Condition::default() };
-        Observed::new([&condition], START_MS + self.minute * MINUTE_MS)
+        let uncounted_ms = self.restarted.map_or(0, |minute| (minute + 10).saturating_sub(self.minute) * MINUTE_MS);
+        let condition = Condition { funnels, due, uncounted_ms, ..Condition::default() };
+        Observed::new(&Directory::default(), &[(1, condition)].into(), START_MS + self.minute * MINUTE_MS)
     }
 
     /// Plays some minutes, and returns the finding after each of them.
@@ -72,6 +79,11 @@ impl Service {
             findings.push(observed.finding(&self.history));
         }
         findings
+    }
+
+    fn restart(&mut self) {
+        self.window.clear();
+        self.restarted = Some(self.minute);
     }
 
     fn after(minutes: u64, minute: impl FnMut(u64) -> Minute) -> Self {
@@ -195,6 +207,50 @@ fn placements_that_all_stay_unused_are_named_unless_their_plays_come_in_a_daily_
 }
 
 #[test]
+fn a_restart_neither_hides_a_silence_nor_invents_one() {
+    let healthy = Service::after(3 * DAY + 3, |_| radio(STEADY));
+    let mut silent = healthy.clone();
+    silent.play(HOUR, silence);
+    silent.restart();
+    assert!(silent.play(20, silence).iter().all(|it| it.as_ref().is_some_and(|it| it.kind == "funnel_stopped")));
+
+    let mut busy = healthy;
+    busy.restart();
+    assert_eq!(busy.play(9, |_| radio(STEADY)).into_iter().flatten().next(), None);
+    assert!(busy.observed().gaps().is_some_and(|note| note.text.contains("lacks counts of node 1,")));
+    busy.play(1, |_| radio(STEADY));
+    assert_eq!(busy.observed().gaps(), None);
+}
+
+#[test]
+fn a_player_that_bills_every_play_is_named_until_its_remedy() {
+    let mut service = Service::after(5 * HOUR, |_| radio(STEADY));
+    let findings = service.play(5 * HOUR, |_| radio([60, 60, 300, 60, 60, 60]));
+    let is_named = |it: &Remark| it.kind == "funnel_doubtful" && it.text.contains("far more plays than usual bill");
+    assert!(findings[10..].iter().all(|finding| finding.as_ref().is_some_and(is_named)), "{findings:?}");
+    assert_eq!(service.play(HOUR, |_| radio(STEADY))[10..].iter().flatten().next(), None);
+}
+
+#[test]
+fn skips_that_come_at_once_beside_a_log_of_the_full_plays_raise_nothing() {
+    for minutes_between_logs in [HOUR, DAY] {
+        let with_logs = |minute: u64| {
+            let played = if minute % minutes_between_logs == 30 { 40 * minutes_between_logs } else { 0 };
+            radio([60, 60, 300, 60, played, played])
+        };
+        let findings = Service { skips: 20, ..Service::default() }.play(5 * DAY, with_logs);
+        assert_eq!(findings.into_iter().flatten().next(), None, "a log every {minutes_between_logs} minutes");
+    }
+}
+
+#[test]
+fn a_young_cluster_names_a_player_that_reports_every_play_as_a_skip() {
+    let findings = Service { skips: 60, ..Service::default() }.play(15, |_| radio([60, 60, 300, 60, 0, 0]));
+    let is_named = |it: &Remark| it.kind == "funnel_doubtful" && it.text.contains("cause 5 on radio");
+    assert!(findings[3..].iter().all(|finding| finding.as_ref().is_some_and(is_named)), "{findings:?}");
+}
+
+#[test]
 fn a_renamed_surface_that_still_promotes_wakes_nobody() {
     let mut service = Service::after(3 * DAY, |_| radio(STEADY));
     let findings = service.play(HOUR, |_| (vec![("radio-2", STEADY)], STEADY_PLAYS));
@@ -271,15 +327,15 @@ fn a_healthy_month_wakes_nobody() {
 fn the_history_of_a_large_service_fits_into_a_setting_and_ends_with_its_traffic() {
     let funnel = |number: u64, passing: u64| SurfaceFunnel {
         surface: format!("{number:064}"),
-        counts: vec![60_000_000, passing, passing, 1, 60_000_000, 9_000_000, passing],
+        counts: vec![60_000_000, passing, passing, 1, 60_000_000, 9_000_000, passing, 99_000_000, passing],
         causes: vec!["é".repeat(500); STEPS],
         ..SurfaceFunnel::default()
     };
     let due = Some(DuePlays { campaigns: 1, planned: 1e9, usual: 1e9, starved: 0.0 });
     let mut history = FunnelHistory::default();
     let mut add = |hour: u64, funnels: Vec<SurfaceFunnel>| {
-        let observed =
-            Observed::new([&Condition { funnels, due, ..Condition::default() }], START_MS + hour * HOUR * MINUTE_MS);
+        let conditions = [(1, Condition { funnels, due, ..Condition::default() })].into();
+        let observed = Observed::new(&Directory::default(), &conditions, START_MS + hour * HOUR * MINUTE_MS);
         history = history::with_window(&history, &observed);
         history.clone()
     };

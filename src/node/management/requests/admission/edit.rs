@@ -9,12 +9,17 @@ use andante_campaign::{
     book::carriers::NOT_ONE_BY_ONE,
     goal::Goal,
     proto::{Campaign, Spec},
+    token::{campaign_key, track_key},
 };
+use andante_router::topology::Entry;
 use andante_rules::{register::Lookup, review, spec};
 use tokio::time::Instant;
 
 use super::{Admission, tracks::Tracks};
 use crate::requests::{campaign::check_owner, changes, error::ApiError};
+
+/// Every campaign on a track bids in each request that has the track. With this many, they take about 2 ms.
+const CAMPAIGNS_ON_A_TRACK_MAX: usize = 1_000;
 
 /// What a caller asks for.
 #[derive(Clone, Copy)]
@@ -108,7 +113,26 @@ impl Admission<'_> {
         let block = new.tracks.iter().find_map(|track| self.management.blocked.get(&new.owner, track));
         let block = block.map(|block| blocked::describe(&block, self.caller.owners.is_empty()));
         let track_warnings = block.into_iter().chain(tracks.warning(&new.tracks)).collect();
-        let admitted = self.check_terms(old, &new).and_then(|()| tracks.check(&new));
+        let admitted =
+            self.check_terms(old, &new).and_then(|()| tracks.check(&new)).and_then(|()| self.check_crowding(&new));
         Ok(Verdict { spec: new, admitted, warnings, track_warnings })
+    }
+
+    /// Refuses a further campaign on a track that has too many. A campaign keeps the tracks that it already has. Campaigns
+    /// that are created at the same time do not count each other.
+    fn check_crowding(&self, new: &Spec) -> Result<(), ApiError> {
+        let key = campaign_key(&new.name);
+        let catalog = self.management.topology.catalog.pin();
+        for (position, track) in new.tracks.iter().enumerate() {
+            let Some(entries) = catalog.entries(track_key(track)) else { continue };
+            let entries: &[Entry] = entries.as_ref();
+            if entries.len() >= CAMPAIGNS_ON_A_TRACK_MAX && entries.iter().all(|entry| entry.key() != key) {
+                let why = format!(
+                    "the track {track:?} has reached the limit of {CAMPAIGNS_ON_A_TRACK_MAX} campaigns. Delete some that have ended"
+                );
+                return Err(ApiError::invalid(format!("spec.track_ids[{position}]"), why));
+            }
+        }
+        Ok(())
     }
 }

@@ -164,6 +164,7 @@ async fn serve(
     let grpc = listeners.grpc_addr();
     let http = listeners.http_addr();
     let actors = Threads::for_actors().context("cannot start the threads for the campaign actors")?;
+    let slates = Threads::for_slates().context("cannot start the threads for the slates")?;
     let node_config = NodeConfig {
         data_dir: config.data_dir.clone(),
         shards: config.shards,
@@ -180,6 +181,7 @@ async fn serve(
         client_port: grpc.port(),
         observer: None,
         actors: Some(actors.handle.clone()),
+        slates: Some(slates.handle.clone()),
     };
     let node = start(&env, node_config, grpc.port()).await.with_context(|| why_it_cant_start(&config.data_dir))?;
     let node = Arc::new(node);
