@@ -3,6 +3,7 @@
 //! The seed decides the faults and their order. The kernel decides the timing, so two runs of one seed differ in
 //! detail.
 
+mod flood;
 mod load;
 pub mod machine;
 mod nodes;
@@ -199,12 +200,19 @@ impl Course<'_> {
             let begun = Instant::now();
             let times_forgotten = nodes.times_forgotten;
             nodes.inject(&episode.faults).await?;
+            let overload = episode.faults.iter().find(|fault| fault.kind == Kind::Overload);
+            let flood = overload.map(|fault| flood::start(&self.operator.config, fault.amount as usize)).transpose()?;
             // The time includes one deadline, so that a request that hangs has failed before the faults end.
             sleep(self.setup.settle + episode.judged + self.setup.deadline).await;
             if episode.faults.iter().any(|fault| fault.kind == Kind::Zone)
                 && let Err(error) = self.operator.write_to_directory().await
             {
                 self.broken.push(format!("availability: the directory took no change without one zone: {error}"));
+            }
+            if flood.is_some()
+                && let Err(error) = self.operator.until_available(self.setup.settle).await
+            {
+                self.broken.push(format!("availability: an overload kept a shard from writing: {error}"));
             }
             let mut killed = None;
             if let Some(slow) = episode.faults.iter().find(|fault| fault.kind.is_slow()) {
@@ -213,6 +221,7 @@ impl Course<'_> {
             let filtered = episode.faults.iter().any(|fault| fault.kind.drops_packets());
             let dropped_packets = if filtered { Some(self.machine.dropped_packets().await?) } else { None };
             self.end_period(&episode.faults, dropped_packets, killed);
+            drop(flood);
             self.heal(nodes, &episode.faults).await?;
             if let Err(error) = self.operator.until_healthy().await {
                 self.broken.push(format!("recovery: the cluster was not healthy {PATIENCE:?} after a fault: {error}"));

@@ -128,7 +128,7 @@ impl<'a> Nodes<'a> {
                 Kind::SlowDisk | Kind::SlowDisks | Kind::SlowLink | Kind::SlowLinks => {
                     self.slow(fault, Some(amount)).await?
                 }
-                Kind::Partition | Kind::OneWay | Kind::Link | Kind::Loss | Kind::Mtu => {}
+                Kind::Partition | Kind::OneWay | Kind::Link | Kind::Loss | Kind::Mtu | Kind::Overload => {}
             }
         }
         if faults.iter().any(|fault| fault.kind.drops_packets()) {

@@ -63,6 +63,8 @@ pub enum Kind {
     SlowLink,
     /// All nodes can send only little, and a node is killed meanwhile.
     SlowLinks,
+    /// All nodes get more slates than they can answer.
+    Overload,
 }
 
 impl Kind {
@@ -76,9 +78,9 @@ impl Kind {
         matches!(self, Self::SlowDisk | Self::SlowDisks | Self::SlowLink | Self::SlowLinks)
     }
 
-    /// Whether this fault may take as many replicas as a shard can lose.
+    /// Whether this fault may take as many replicas as a shard can lose, or concerns all nodes.
     fn comes_alone(self) -> bool {
-        self == Self::Zone || self.is_slow()
+        matches!(self, Self::Zone | Self::Overload) || self.is_slow()
     }
 }
 
@@ -99,7 +101,7 @@ pub struct Fault {
     /// The other end of a link, or the node that is killed during a slow fault.
     pub other: usize,
     /// The lost packets in percent, the clock's shift in seconds, the space that remains on the disk in MiB, the time of a
-    /// sync in milliseconds, or a link's rate in kbit/s.
+    /// sync in milliseconds, a link's rate in kbit/s, or the number of callers.
     pub amount: i64,
 }
 
@@ -137,6 +139,7 @@ impl fmt::Display for Fault {
             Kind::SlowDisks => write!(f, "a sync takes {amount} ms on all nodes"),
             Kind::SlowLink => write!(f, "node {node} can send {amount} kbit/s"),
             Kind::SlowLinks => write!(f, "each node can send {amount} kbit/s"),
+            Kind::Overload => write!(f, "{amount} plain stubs and as many clients overload the nodes"),
         }
     }
 }
@@ -172,6 +175,7 @@ pub fn episodes(seed: u64, layout: Layout, kinds: Vec<Kind>) -> impl Iterator<It
                 Kind::SlowDisk | Kind::SlowDisks => *dice.pick(&[200, 400, 1_000]),
                 Kind::SlowLink => 64,
                 Kind::SlowLinks => 2_000,
+                Kind::Overload => *dice.pick(&[5, 50]),
                 _ => 0,
             };
             Some(Fault { kind, node, other, amount })
@@ -199,10 +203,10 @@ mod tests {
     fn a_schedule_repeats_uses_every_kind_and_leaves_each_shard_its_majority() {
         for seed in 0..30 {
             let draw =
-                || episodes(seed, Layout::of(seed), Kind::value_variants().to_vec()).take(14).collect::<Vec<_>>();
+                || episodes(seed, Layout::of(seed), Kind::value_variants().to_vec()).take(15).collect::<Vec<_>>();
             assert_eq!(draw(), draw());
             let kinds: BTreeSet<Kind> = draw().iter().flat_map(|episode| &episode.faults).map(|f| f.kind).collect();
-            assert_eq!(kinds.len(), 14);
+            assert_eq!(kinds.len(), 15);
             for Episode { faults, .. } in draw() {
                 let is_alone = faults.iter().any(|fault| fault.kind.comes_alone());
                 assert_eq!(faults.len(), if Layout::of(seed).replicas == 5 && !is_alone { 2 } else { 1 });

@@ -89,6 +89,8 @@ fn is_excused(period: &Period, play: &Play) -> bool {
         Kind::SlowDisk => has_score || period.killed.is_some_and(|killed| play.ended >= killed),
         // If all disks are slow, each of the operator's transfers is such an election. A slow link delays the reply itself.
         Kind::SlowDisks | Kind::SlowLink | Kind::SlowLinks => true,
+        // A node refuses slates, and its clients skip them. The plays of the other slates must still bill.
+        Kind::Overload => play.failure.as_ref().is_none_or(|why| why.contains("overloaded")),
         _ => false,
     })
 }
@@ -200,6 +202,14 @@ mod tests {
         for kind in [Kind::SlowDisks, Kind::SlowLink, Kind::SlowLinks] {
             assert!(broken(kind, (10, 11), fail_score).is_empty());
         }
+    }
+
+    #[test]
+    fn an_overload_excuses_a_refused_slate_but_no_failed_report() {
+        assert!(
+            broken(Kind::Overload, (10, 11), |play| play.failure = Some("slate: it is overloaded".into())).is_empty()
+        );
+        assert_eq!(broken(Kind::Overload, (10, 11), |play| play.failure = Some("a late report".into())).len(), 1);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use super::{
 
 const FLIGHT_MS: u64 = 30 * 24 * 3_600_000;
 /// The campaigns that all have the same ten tracks.
-const CROWDS: [usize; 2] = [500, 5_000];
+const CROWDS: [usize; 2] = [100, 1_000];
 const CROWDED_TRACKS: usize = 10;
 
 struct Node {

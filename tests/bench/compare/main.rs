@@ -66,7 +66,7 @@ enum With {
     /// The whole flow at steady rates on the second of `--programs` with that on the first. It also prints the entries, the
     /// syncs and the disk bytes of a billing. It runs only if it is named.
     Flows,
-    /// On each of `--programs`, a request whose tracks have 5,000 campaigns with one whose tracks have 500.
+    /// On each of `--programs`, a request whose tracks have 1,000 campaigns with one whose tracks have 100.
     Crowded,
     /// On each of `--programs`, finished slates for 100,000 live campaigns with those for 2,000. It runs only if it is
     /// named.
@@ -77,7 +77,7 @@ enum With {
     /// The latency of scores on each of `--programs`, with and without a label that makes ten bulk calls at a time. It
     /// runs only if it is named.
     Noisy,
-    /// The useful replies of each of `--programs` at three times its highest rate. It runs only if it is named.
+    /// Three nodes of each of `--programs` at up to ten times their capacity. It runs only if it is named.
     Overload,
 }
 
@@ -116,7 +116,7 @@ struct Args {
     /// The campaigns of the label in `noisy`.
     #[arg(long, default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(20..))]
     label_campaigns: u64,
-    /// The part of one core that a node gets in `overload`.
+    /// The part of one core that each node gets in `overload`.
     #[arg(long, default_value_t = 0.1)]
     core_share: f64,
     /// Serve the replies in this file, instead.
@@ -180,7 +180,7 @@ fn main() -> anyhow::Result<()> {
                 continue;
             }
             With::Overload => {
-                summaries.extend(one_thread.block_on(overload::compare(&args))?);
+                summaries.extend(overload::compare(&args)?);
                 continue;
             }
         });

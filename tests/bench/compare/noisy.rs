@@ -49,7 +49,7 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
     let mut sides = Vec::new();
     let length = Duration::from_secs(args.seconds.into());
     for program in &args.programs {
-        let node = Node::start(program, &[], SCORED_CAMPAIGNS.min(args.label_campaigns as usize)).await?;
+        let node = Node::start(program, SCORED_CAMPAIGNS.min(args.label_campaigns as usize)).await?;
         let noisy = node.label("noisy").await?;
         let small = node.label("small").await?;
         noisy.import((0..args.label_campaigns).map(|number| spec(&node, "noisy", number, 0))).await?;

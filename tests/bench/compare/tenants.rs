@@ -104,12 +104,10 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// `wrapper` is a command that starts the program, or nothing.
-    pub(crate) async fn start(program: &Path, wrapper: &[&str], campaigns: usize) -> anyhow::Result<Self> {
+    pub(crate) async fn start(program: &Path, campaigns: usize) -> anyhow::Result<Self> {
         // The load does not repeat a call that meets a closing connection.
         let setup = Setup::new(program, 1, 16).with_args(&["--auth", "on", "--set", "max_connection_age_ms=0"]);
         let mut cluster = Cluster::stopped(setup);
-        cluster.members[0].wrapper = wrapper.iter().map(ToString::to_string).collect();
         cluster.run(0);
         cluster.until_ready(0);
         let token = std::fs::read_to_string(cluster.members[0].data_dir.join(OPERATOR_TOKEN_FILE))?;
