@@ -344,10 +344,8 @@ fn an_interrupt_ends_the_runs_too_and_leaves_nothing_behind() {
     assert!(!Path::new(scratch).exists(), "{scratch}");
 }
 
-/// Cargo's variable for this path has a hyphen in its name, which the shell of `.cargo/rustc` does not pass on.
-fn built_driver() -> std::path::PathBuf {
-    let tests = std::env::current_exe().expect("the test has a path");
-    tests.ancestors().nth(2).expect("it is in target/debug/deps").join("andante-chaos")
+fn built_driver() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_andante-chaos"))
 }
 
 /// No such process, or a zombie whose parent has not waited for it yet.
@@ -363,7 +361,7 @@ fn a_missing_simulation_is_reported_with_the_command_that_builds_it() {
     let built = built_driver();
     let folder = tempfile::tempdir_in(built.parent().unwrap()).unwrap();
     let driver = folder.path().join("andante-chaos");
-    fs::hard_link(&built, &driver).unwrap();
+    fs::hard_link(built, &driver).unwrap();
     let ended = Command::new(&driver).args(["replay", "--seed", "1"]).output().unwrap();
     assert_eq!(ended.status.code(), Some(2));
     let stderr = String::from_utf8_lossy(&ended.stderr).into_owned();

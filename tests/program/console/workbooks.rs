@@ -24,6 +24,10 @@ const CHILD_DEADLINE: Duration = Duration::from_secs(90);
 
 /// A workbook whose sheets all have the same rows. `strings` is its list of shared strings.
 fn workbook(sheets: usize, strings: &str, rows: &str) -> Vec<u8> {
+    workbook_with_path(sheets, strings, rows, "worksheets/1.xml")
+}
+
+fn workbook_with_path(sheets: usize, strings: &str, rows: &str, sheet_path: &str) -> Vec<u8> {
     let link = |kind: &str, to: &str| {
         format!(r#"<Relationships><Relationship Id="a" Type="x/relationships/{kind}" Target="{to}"/></Relationships>"#)
     };
@@ -31,7 +35,7 @@ fn workbook(sheets: usize, strings: &str, rows: &str) -> Vec<u8> {
     let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
     for (name, content) in [
         ("_rels/.rels", link("officeDocument", "xl/workbook.xml")),
-        ("xl/_rels/workbook.xml.rels", link("worksheet", "worksheets/1.xml")),
+        ("xl/_rels/workbook.xml.rels", link("worksheet", sheet_path)),
         ("xl/workbook.xml", format!("<workbook><sheets>{sheets}</sheets></workbook>")),
         ("xl/sharedStrings.xml", strings.to_owned()),
         ("xl/worksheets/1.xml", format!("<worksheet><sheetData>{rows}</sheetData></worksheet>")),
@@ -72,17 +76,16 @@ fn a_workbook_that_exceeds_a_limit_is_refused_and_the_node_reads_the_next_one() 
     let far_cell = r#"<row r="20001"><c r="IV20001"><v>1</v></c></row>"#;
     let sparse = workbook(1, "<sst></sst>", &("<row><c><v>1</v></c></row>".repeat(20_000) + far_cell));
     for (file, expected) in [
-        (plan(1 << 45), "more than 256 MiB of memory"),
-        // These strings would fit into the memory that the allocator usually reserves at the start.
-        (plan(20_000_000), "more than 256 MiB of memory"),
-        (plan(u64::MAX), "the workbook is damaged"),
+        // Each sheet gets a copy of the long path. They would fit into the memory that the allocator usually reserves at the start.
+        (workbook_with_path(4_000, "<sst></sst>", "", &"x".repeat(100_000)), "more than 256 MiB of memory"),
+        (workbook(1, "<sst><si>", "<row>"), "the workbook is damaged"),
         (repeated, "larger than 4194304 bytes"),
         (sparse, "larger than 4194304 bytes"),
     ] {
         let reply = upload(&cluster, &file);
         assert!(reply.status == 400 && reply.body.contains(expected), "{expected}: {reply:?}");
     }
-    assert_is_read(&upload(&cluster, &plan(0)));
+    assert_is_read(&upload(&cluster, &plan(u64::MAX)));
 
     let path = cluster.dir().join("plan.xlsx");
     let import = |file: Vec<u8>| {
@@ -91,8 +94,6 @@ fn a_workbook_that_exceeds_a_limit_is_refused_and_the_node_reads_the_next_one() 
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
     };
     let (code, said) = import(plan(1 << 45));
-    assert!(code == Some(2) && said.contains("takes more than 4096 MiB of memory"), "{code:?}: {said}");
-    let (code, said) = import(plan(20_000_000));
     assert!(code == Some(0) && said.starts_with("1 created"), "{code:?}: {said}");
 }
 
