@@ -140,13 +140,13 @@ tests:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 50m, exp_samples: [] }
 
   - name: a forgotten operation, and play logs that are rejected and then empty
-    interval: 5m
+    interval: 1m
     input_series:
-      - { series: 'up{job="andante",instance="node-1"}', values: '1x400' }
-      - { series: 'andante_status_findings{job="andante",kind="operation_open"}', values: '1x400' }
-      - { series: 'up{job="andante-ingest",instance="logs"}', values: '1x400' }
-      - { series: 'andante_ingest_rows_total{job="andante-ingest",result="billed"}', values: '0+90x12 1080x388' }
-      - { series: 'andante_ingest_rows_total{job="andante-ingest",result="too_late"}', values: '0+10x12 120x388' }
+      - { series: 'up{job="andante",instance="node-1"}', values: '1x2000' }
+      - { series: 'andante_status_findings{job="andante",kind="operation_open"}', values: '1x2000' }
+      - { series: 'up{job="andante-ingest",instance="logs"}', values: '1x2000' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",result="billed"}', values: '0+18x60 1080x1940' }
+      - { series: 'andante_ingest_rows_total{job="andante-ingest",result="too_late"}', values: '0+2x60 120x1940' }
     alert_rule_test:
       - alertname: AndanteLeftUnfinished
         eval_time: 7h

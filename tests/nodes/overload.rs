@@ -72,12 +72,13 @@ async fn a_history_and_the_campaigns_on_a_track_have_limits() {
     let created = served.node.campaigns().create_many(&stored, None, Instant::now() + Duration::from_secs(5)).await;
     assert!(created.iter().all(Result::is_ok));
     let spec = Some(v1::CampaignSpec { track_ids: vec!["hit".into()], ..spec("one-more") });
-    let refused = served.campaign().create_campaign(v1::CreateCampaignRequest { spec, ..Default::default() }).await;
+    let create = v1::CreateCampaignRequest { request_id: "create".into(), spec, ..Default::default() };
+    let refused = served.campaign().create_campaign(create).await;
     assert_eq!(fields(refused), ["spec.track_ids[0]"]);
 
     let spec = Some(v1::CampaignSpec { name: "c7".into(), budget_micros: 1 << 40, ..Default::default() });
     let update_mask = Some(prost_types::FieldMask { paths: vec!["budget_micros".into()] });
-    let update = v1::UpdateCampaignRequest { spec, update_mask, ..Default::default() };
+    let update = v1::UpdateCampaignRequest { request_id: "update".into(), spec, update_mask, ..Default::default() };
     served.campaign().update_campaign(update).await.expect("a stored campaign keeps its track");
 }
 

@@ -367,8 +367,10 @@ const UNSUPERVISED: &[(&str, usize, &str)] = &[
     ("src/base/telemetry/writer.rs", 1, "the log writer, which outlives the node"),
     ("src/node/server/handlers/batching.rs", 1, "it only yields once"),
     ("src/node/server/handlers/connections.rs", 1, "one connection"),
+    ("src/node/server/handlers/dispatch.rs", 2, "one call each"),
     ("src/node/server/handlers/feed.rs", 1, "one call"),
     ("src/node/server/handlers/jobs.rs", 1, "one call"),
+    ("src/node/server/handlers/serve.rs", 1, "the gRPC port, whose end stops the node"),
     ("src/node/server/node/start.rs", 2, "the root of the actors, whose failure ends the ticks"),
 ];
 

@@ -304,8 +304,8 @@ mod tests {
             (1_900, 0, true, [true, true, true]),
             (2_899, 0, false, [true, true, true]),
             (2_900, 0, false, [true, true, false]),
-            (3_900, 0, false, [true, false, false]),
-            (4_900, 0, false, [false, false, false]),
+            (3_899, 0, false, [true, false, false]),
+            (3_900, 0, false, [false, false, false]),
         ] {
             let state = judge.observe(start + MS(at_ms), sample(wait_ms, has_refused));
             assert_eq!([state.slates_wait, state.is_strained, state.is_overloaded], expected, "at {at_ms}");

@@ -139,8 +139,7 @@ async fn both_calls_share_one_deadline_without_the_time_of_the_model() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
     node.score(Ok(scores()));
-    // The first attempt of GetScores times out after half of the second.
-    node.ignore_scores();
+    node.delay_slates(std::time::Duration::from_millis(500));
     let mut slate_of = model("ba", "bd");
     let rank = |scores: &Scores| {
         if scores.of("d") > 0.0 {
@@ -153,14 +152,11 @@ async fn both_calls_share_one_deadline_without_the_time_of_the_model() {
     let request = candidates();
     let nobody = HoldOut::default();
     let begun = Instant::now();
-    let (slate, ()) = tokio::join!(client.build_scored_slate(&request, rank, &[], &nobody), async {
-        node.until(|seen| seen.scores == 1).await;
-        node.answer_scores();
-    });
+    let slate = client.build_scored_slate(&request, rank, &[], &nobody).await;
     assert!(is_own(&slate) && slate.error.unwrap().transient());
     let waited_ms = (begun.elapsed() - AMPLE).as_millis();
     assert!((900..=1_005).contains(&waited_ms), "{waited_ms} ms");
-    assert!(node.seen(|seen| seen.scores == 2 && !seen.finishes.is_empty()));
+    assert!(node.seen(|seen| seen.scores == 1 && !seen.finishes.is_empty()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -221,9 +221,13 @@ impl Trio {
         }
         let position_of = move |at: Instant| (at - start).div_duration_f64(SPAN) as usize;
         let spans = Arc::new(Mutex::new(vec![Span::default(); position_of(end)]));
-        let (callers, requests, counted) = (callers.clone(), self.requests.clone(), spans.clone());
+        let callers = callers.clone();
+        let requests = self.requests.clone();
+        let counted = spans.clone();
         let slate = move |number: u64, due: Instant| {
-            let (callers, requests, spans) = (callers.clone(), requests.clone(), counted.clone());
+            let callers = callers.clone();
+            let requests = requests.clone();
+            let spans = counted.clone();
             async move {
                 let is_late = due.elapsed() > SCORE_DEADLINE / 2;
                 let caller = &callers[number as usize % callers.len()];

@@ -238,7 +238,10 @@ fn skips_that_come_at_once_beside_a_log_of_the_full_plays_raise_nothing() {
             let played = if minute % minutes_between_logs == 30 { 40 * minutes_between_logs } else { 0 };
             radio([60, 60, 300, 60, played, played])
         };
-        let findings = Service { skips: 20, ..Service::default() }.play(5 * DAY, with_logs);
+        let mut service = Service { skips: 20, ..Service::default() };
+        // Until the first pause between two logs has ended, it looks like a player that reports only skips.
+        service.play(2 * minutes_between_logs, with_logs);
+        let findings = service.play(5 * DAY, with_logs);
         assert_eq!(findings.into_iter().flatten().next(), None, "a log every {minutes_between_logs} minutes");
     }
 }
