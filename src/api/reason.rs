@@ -75,6 +75,7 @@ reasons! {
     /// The node is shutting down. Nothing was changed. Retry on another node.
     DRAINING: Unavailable;
     /// The node is handling too many requests. Nothing was changed. Retry after the delay in the `RetryInfo` detail.
+    /// Do not repeat a request for a slate, but play your own ranking.
     OVERLOADED: ResourceExhausted;
     /// The write may or may not have been applied. Repeat it with the same request id to find out.
     UNKNOWN_FATE: Unknown | DeadlineExceeded;

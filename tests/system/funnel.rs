@@ -91,6 +91,28 @@ async fn is_named(bad: Option<Release>, kind: &str, parts: &[&str]) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slate_of_pinned_tracks_is_left_out() {
+    let served = start().await;
+    let request = v1::BuildSlateRequest {
+        listener_id: "anna".into(),
+        surface: "radio".into(),
+        market: "SE".into(),
+        track_ids: ["u1", "track-a"].map(String::from).into(),
+        relevances: vec![1.0, 0.99],
+        slate_length: 1,
+        own_slate: true,
+        pinned_track_ids: vec!["u1".into()],
+        ..Default::default()
+    };
+    let mut slates = v1::slate_service_client::SlateServiceClient::new(served.channel.clone());
+    slates.build_slate(request).await.expect("a slate");
+    play(&served, GOOD).await;
+    sleep(MINUTE).await;
+    let status = served.node.cluster_status(Instant::now() + TIMEOUT).await;
+    assert_eq!(Vec::from_iter(status.funnels.iter().map(|funnel| funnel.requests)), [1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_invalid_market() {
     let parts = ["\"valid requests\" on the surface \"radio\"", "`market` must be", "but is \"se\""];
     is_named(Some(Release { market: "se", ..GOOD }), "funnel_stopped", &parts).await;

@@ -23,6 +23,25 @@ pub struct Current {
     pub issued: u32,
 }
 
+/// The allowances that lost processes were issuing from. Nobody knows how many of their tokens were issued, so they are
+/// assumed to be issued evenly over the allowance's life. If all counted at once, the pacer would pause the campaign.
+pub(super) fn presumed_currents(campaign: &CampaignState, now_ms: u64, runs: impl Fn(&Holder) -> bool) -> Vec<Current> {
+    let mut holders: Vec<Holder> = Vec::new();
+    let mut currents = Vec::new();
+    for allowance in campaign.open.values().rev() {
+        if now_ms >= allowance.issue_until_ms || runs(&allowance.holder) || holders.contains(&allowance.holder) {
+            continue;
+        }
+        // A holder has used up or returned the allowances before its newest one.
+        holders.push(allowance.holder);
+        let life_ms = allowance.issue_until_ms.saturating_sub(allowance.granted_ms).max(1);
+        let evenly = u64::from(allowance.n) * now_ms.saturating_sub(allowance.granted_ms) / life_ms;
+        let reported = allowance.settled_count + allowance.released_count + allowance.skipped();
+        currents.push(Current { number: allowance.number, issued: reported.max(evenly as u32) });
+    }
+    currents
+}
+
 /// The campaign's money as the input of a pacer's step. See [`holds`] for `currents`.
 pub(super) fn money(
     campaign: &CampaignState,

@@ -35,7 +35,7 @@ use crate::{
     score::{Throttle, Weights},
     traffic::{IDLE_MS, Shape},
 };
-use grants::{Current, Grantable, grant, money};
+use grants::{Current, Grantable, grant, money, presumed_currents};
 use schedule::FIRST_STEP_THRESHOLD;
 use sharing::{Sharing, TrafficUpdate};
 
@@ -381,6 +381,7 @@ impl Controller {
         let unbilled = not_billing.saturating_sub(self.skips_counted);
         self.skips_counted = skipped + self.skips_counted.saturating_sub(not_billing);
         let currents = seen.allowance.map(|own| own.current).into_iter().chain(self.sharing.currents());
+        let currents = currents.chain(presumed_currents(campaign, time.now_ms, |holder| self.runs(holder)));
         // A late play has counted already, with the chance that it had when its token expired.
         let in_time = |counters: Counters| counters.billed.saturating_sub(counters.billed_late);
         let billed = in_time(after).saturating_sub(in_time(before));
@@ -400,19 +401,21 @@ impl Controller {
     /// Running processes have returned their unissued tokens before the closing. An allowance of a lost process closes
     /// with all its tokens, whether they were issued or not, so only its skipped tokens count.
     fn expired(&self, campaign: &CampaignState) -> (u64, u64) {
-        let Holder { node_id, boot_id, .. } = self.holder;
-        let runs =
-            |holder: &Holder| (holder.node_id, holder.boot_id) == (node_id, boot_id) || self.sharing.knows(holder);
         let closed = campaign.closed.values().filter(|a| a.closed_ms > self.closed_until_ms);
         let mut skipped = 0;
         let mut silent = 0;
         for allowance in closed {
             skipped += u64::from(allowance.skipped());
-            if runs(&allowance.holder) {
+            if self.runs(&allowance.holder) {
                 silent += u64::from(allowance.outstanding().saturating_sub(allowance.skipped()));
             }
         }
         (skipped + silent, silent)
+    }
+
+    /// Whether the holder's process is known to run.
+    fn runs(&self, holder: &Holder) -> bool {
+        is_same_process(holder, &self.holder) || self.sharing.knows(holder)
     }
 
     fn plan_grants(&mut self, time: StepTime, campaign: &CampaignState, need: Need) -> Vec<Grant> {
@@ -523,6 +526,10 @@ fn saved_candidates(traffic: &StepInput) -> u64 {
     }
 }
 
+fn is_same_process(one: &Holder, other: &Holder) -> bool {
+    (one.node_id, one.boot_id) == (other.node_id, other.boot_id)
+}
+
 /// The plays that were billed and not reversed.
 fn paid_plays(campaign: &CampaignState) -> u64 {
     campaign.counters.billed.saturating_sub(campaign.counters.reversed)
@@ -565,7 +572,8 @@ pub fn take_over(
     life_max_ms: u64,
 ) -> (Weights, Option<Grant>) {
     let traffic = StepInput { now_ms, ..StepInput::default() };
-    let weights = pacer.step(&money(campaign, today, std::iter::empty(), Silence::default(), traffic));
+    let currents = presumed_currents(campaign, now_ms, |other| is_same_process(other, &holder));
+    let weights = pacer.step(&money(campaign, today, currents.into_iter(), Silence::default(), traffic));
     (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, life_max_ms))
 }
 

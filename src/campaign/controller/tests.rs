@@ -106,6 +106,22 @@ fn request(holder: Holder, opportunities: u64) -> TrafficUpdate {
     TrafficUpdate { holder, current: None, newest: (0, 0), runs_out: true, seen: traffic(opportunities) }
 }
 
+#[test]
+fn the_allowance_of_a_lost_leader_does_not_pause_the_campaign() {
+    let mut stage = Stage::with(250_000, START_MS, |spec| (spec.end_ms, spec.hold_ms) = (START_MS + 2 * HOUR_MS, HOUR_MS));
+    let decision = stage.step(START_MS, &empty_cell(5));
+    stage.commit(START_MS, &decision);
+    assert!(decision.grants[0].n > 25_000, "{decision:?}");
+
+    let now_ms = START_MS + 10_000;
+    let pacer = restore_pacer(stage.campaign(), Arc::new(Shape::flat()));
+    let (taken_over, _) = take_over(now_ms, stage.campaign(), None, pacer.clone(), FOLLOWER, ALLOWANCE_LIFE_MAX_MS);
+    stage.controller = Controller::new(at(now_ms), stage.campaign(), pacer, FOLLOWER, ALLOWANCE_LIFE_MAX_MS);
+    for weights in [taken_over, stage.step(now_ms, &empty_cell(5)).weights] {
+        assert!(weights.throttle.credit > 1_000.0, "{weights:?}");
+    }
+}
+
 fn opt_in() -> Stage {
     Stage::with(0, START_MS, |spec| {
         (spec.opt_in, spec.counts_plays) = (Some(OptIn::default()), true);

@@ -43,24 +43,21 @@ impl Proposal {
         self.is_proposed[position as usize]
     }
 
-    /// Puts the tracks of a slate into the proposal's order. A track that the proposal has dropped in vain takes the position
-    /// of one that it has added in vain. The `pinned` tracks keep their positions of the own slate.
+    /// Puts the tracks of a slate into the proposal's order. A track whose swap was undone comes before the tracks that
+    /// follow it in the own slate. The `pinned` tracks keep their positions of the own slate.
     pub(super) fn order(&self, slate: &[u32], pinned: &[u32]) -> Vec<u32> {
         let mut is_played = vec![false; self.is_proposed.len()];
         for &position in slate {
             is_played[position as usize] = true;
         }
-        let mut returning = slate.iter().copied().filter(|position| !self.has(*position));
-        let mut ordered = Vec::with_capacity(slate.len());
-        for &position in &self.tracks {
-            if is_played[position as usize] {
-                ordered.push(position);
-            } else {
-                ordered.push(returning.next().expect("the slate is as long as the proposal"));
-            }
-        }
         assert!(pinned.is_sorted(), "each pin is inserted behind the earlier ones");
-        ordered.retain(|position| pinned.binary_search(position).is_err());
+        let is_free = |position: &u32| is_played[*position as usize] && pinned.binary_search(position).is_err();
+        let mut ordered: Vec<u32> = self.tracks.iter().copied().filter(is_free).collect();
+        let own_length = slate.len() as u32;
+        for returning in (0..own_length).filter(|position| is_free(position) && !self.has(*position)) {
+            let follower = ordered.iter().position(|position| (returning..own_length).contains(position));
+            ordered.insert(follower.unwrap_or(ordered.len()), returning);
+        }
         for &position in pinned {
             ordered.insert(position as usize, position);
         }

@@ -26,6 +26,10 @@ impl Router {
         {
             return self.funnels.count_loss(surface, counts, Step::Valid, || Cause::Relevance(relevance));
         }
+        // A slate whose tracks are all pinned asks for no promotion.
+        if scoring.organic.unpinned_length() == 0 {
+            return;
+        }
         counts[Step::Valid] = 1;
         counts[Step::Candidates] = scoring.lists.iter().filter(|list| list.is_some()).count() as u64;
         if counts[Step::Candidates] == 0 {

@@ -86,7 +86,7 @@ impl<'a> Shown<'a> {
             lines.push(format!("campaign {campaign} got no token for {}: {}", in_line(track_id), json::name(status)));
         }
         if self.displaced.is_empty() && self.kept_own_slate {
-            let rule = "Candidates within the first --slate-length by relevance are never promoted";
+            let rule = "The first --slate-length candidates are your own slate, and are never promoted";
             lines.push(format!("no track was promoted. {rule}"));
         } else if self.displaced.is_empty() {
             lines.push("no track was promoted. To see why, ask with --explain instead".to_owned());
@@ -114,7 +114,7 @@ mod tests {
             let slate = BuildSlateResponse { kept_own_slate, ..Default::default() };
             let text = Shown::of(&slate).describe();
             assert_eq!(text.contains("--explain"), !kept_own_slate, "{text}");
-            assert_eq!(text.contains("by relevance are never promoted"), kept_own_slate, "{text}");
+            assert_eq!(text.contains("your own slate, and are never promoted"), kept_own_slate, "{text}");
         }
     }
 
