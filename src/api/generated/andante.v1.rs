@@ -5986,7 +5986,7 @@ pub struct NodeStatus {
     /// Empty if the node did not answer.
     #[prost(message, repeated, tag = "15")]
     pub calls: ::prost::alloc::vec::Vec<RecentCalls>,
-    /// The Score calls per second that clients have sent to this node in about the last ten seconds. This work does not move
+    /// The scoring calls per second that clients have sent to this node in about the last ten seconds. This work does not move
     /// with a shard. Not set if the node did not answer.
     #[prost(uint64, optional, tag = "16")]
     pub scores_per_second: ::core::option::Option<u64>,
@@ -15402,7 +15402,7 @@ pub struct GetServerInfoResponse {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Limits {
-    /// The most candidates in one Score call.
+    /// The most candidates in one request for a slate or for scores.
     #[prost(uint32, tag = "1")]
     pub candidates: u32,
     /// The most events in one Report call.
@@ -15429,7 +15429,7 @@ pub struct Limits {
     /// The most campaigns on one page of ListCampaigns.
     #[prost(uint32, tag = "9")]
     pub page_size: u32,
-    /// The deadline for a Score call that sets none, in milliseconds.
+    /// The deadline for a request for a slate or for scores that sets none, in milliseconds.
     #[prost(uint64, tag = "10")]
     pub score_deadline_ms: u64,
     /// The deadline for a Report call that sets none, in milliseconds.

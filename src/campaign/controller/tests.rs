@@ -108,7 +108,8 @@ fn request(holder: Holder, opportunities: u64) -> TrafficUpdate {
 
 #[test]
 fn the_allowance_of_a_lost_leader_does_not_pause_the_campaign() {
-    let mut stage = Stage::with(250_000, START_MS, |spec| (spec.end_ms, spec.hold_ms) = (START_MS + 2 * HOUR_MS, HOUR_MS));
+    let mut stage =
+        Stage::with(250_000, START_MS, |spec| (spec.end_ms, spec.hold_ms) = (START_MS + 2 * HOUR_MS, HOUR_MS));
     let decision = stage.step(START_MS, &empty_cell(5));
     stage.commit(START_MS, &decision);
     assert!(decision.grants[0].n > 25_000, "{decision:?}");

@@ -599,7 +599,7 @@ pub struct ReadConditionResponse {
     /// The surfaces for which the node has recently scored slates.
     #[prost(message, repeated, tag = "13")]
     pub listener_costs: ::prost::alloc::vec::Vec<SurfaceCost>,
-    /// The recent rate of Score calls from clients.
+    /// The recent rate of scoring calls from clients.
     #[prost(uint64, optional, tag = "14")]
     pub scores_per_second: ::core::option::Option<u64>,
     /// The revision of the setting "cluster_authority" that the node has saved and uses on all its ports.
