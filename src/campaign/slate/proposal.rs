@@ -43,8 +43,8 @@ impl Proposal {
         self.is_proposed[position as usize]
     }
 
-    /// Puts the tracks of a slate into the proposal's order. A track whose swap was undone comes before the tracks that
-    /// follow it in the own slate. The `pinned` tracks keep their positions of the own slate.
+    /// Puts the tracks of a slate into the proposal's order. A track whose swap was undone comes after the tracks that
+    /// precede it in the own slate. The `pinned` tracks keep their positions of the own slate.
     pub(super) fn order(&self, slate: &[u32], pinned: &[u32]) -> Vec<u32> {
         let mut is_played = vec![false; self.is_proposed.len()];
         for &position in slate {
@@ -53,10 +53,9 @@ impl Proposal {
         assert!(pinned.is_sorted(), "each pin is inserted behind the earlier ones");
         let is_free = |position: &u32| is_played[*position as usize] && pinned.binary_search(position).is_err();
         let mut ordered: Vec<u32> = self.tracks.iter().copied().filter(is_free).collect();
-        let own_length = slate.len() as u32;
-        for returning in (0..own_length).filter(|position| is_free(position) && !self.has(*position)) {
-            let follower = ordered.iter().position(|position| (returning..own_length).contains(position));
-            ordered.insert(follower.unwrap_or(ordered.len()), returning);
+        for returning in (0..slate.len() as u32).filter(|position| is_free(position) && !self.has(*position)) {
+            let last_earlier = ordered.iter().rposition(|position| *position < returning);
+            ordered.insert(last_earlier.map_or(0, |at| at + 1), returning);
         }
         for &position in pinned {
             ordered.insert(position as usize, position);

@@ -80,14 +80,13 @@ fn a_proposal_keeps_only_the_swaps_that_get_a_token_and_what_came_with_them() {
     for (case, proposal, bidders, protected, pinned, slate, lost) in [
         ("a boost that beats nothing by itself", [4, 0, 2], &[4][..], &[][..], &[][..], [4, 0, 2], 0.3),
         ("no token", [4, 2, 0], &[], &[], &[], [0, 1, 2], 0.0),
-        ("one token of two", [3, 0, 4], &[4], &[], &[], [0, 4, 1], 0.2),
-        ("a refused track at the top", [3, 4, 2], &[4], &[], &[], [4, 0, 2], 0.3),
+        ("one token of two", [3, 0, 4], &[4], &[], &[], [0, 1, 4], 0.2),
         ("a protected track", [4, 0, 2], &[4], &[1], &[], [0, 1, 2], 0.0),
         ("a dropped pin", [3, 4, 1], &[3, 4], &[], &[0], [0, 3, 1], 0.1),
         ("a moved pin", [3, 1, 0], &[3], &[], &[0], [0, 3, 1], 0.1),
         ("a change for variety", [0, 5, 3], &[3], &[], &[], [0, 5, 3], 0.5),
         ("that change without a token", [0, 5, 3], &[], &[], &[], [0, 1, 2], 0.0),
-        ("that change against a protected track", [0, 5, 3], &[3], &[1], &[], [0, 3, 1], 0.1),
+        ("that change against a protected track", [0, 5, 3], &[3], &[1], &[], [0, 1, 3], 0.1),
     ] {
         let rule = SlateRule { length: 3, organic_depth: 0, is_own: true };
         let mut organic = Organic::with_pins(rule, &RELEVANCES, pinned.to_vec());

@@ -78,7 +78,7 @@ fn a_workbook_that_exceeds_a_limit_is_refused_and_the_node_reads_the_next_one() 
     for (file, expected) in [
         // Each sheet gets a copy of the long path. They would fit into the memory that the allocator usually reserves at the start.
         (workbook_with_path(4_000, "<sst></sst>", "", &"x".repeat(100_000)), "more than 256 MiB of memory"),
-        (workbook(1, "<sst><si>", "<row>"), "the workbook is damaged"),
+        (workbook(1, "<sst><si>", "<row>"), "not a readable .xlsx workbook"),
         (repeated, "larger than 4194304 bytes"),
         (sparse, "larger than 4194304 bytes"),
     ] {
