@@ -158,9 +158,8 @@ final class ScoredSlates {
                 return OWN;
             });
             long inCallsMs = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - beganNs - secondRunNs.get());
-            // An attempt gets half of the time that is left.
-            Retries.check(timeoutMs.get() <= (DEADLINE.toMillis() - 200) / 2, true);
-            Retries.check(timeoutMs.get() >= DEADLINE.toMillis() / 2 - inCallsMs, true);
+            Retries.check(timeoutMs.get() <= DEADLINE.toMillis() - 200, true);
+            Retries.check(timeoutMs.get() >= DEADLINE.toMillis() - inCallsMs - 1, true);
         }
     }
 

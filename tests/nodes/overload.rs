@@ -72,7 +72,7 @@ async fn a_history_and_the_campaigns_on_a_track_have_limits() {
     let created = served.node.campaigns().create_many(&stored, None, Instant::now() + Duration::from_secs(5)).await;
     assert!(created.iter().all(Result::is_ok));
     let spec = Some(v1::CampaignSpec { track_ids: vec!["hit".into()], ..spec("one-more") });
-    let create = v1::CreateCampaignRequest { request_id: "create".into(), spec, ..Default::default() };
+    let create = v1::CreateCampaignRequest { request_id: "create".into(), spec };
     let refused = served.campaign().create_campaign(create).await;
     assert_eq!(fields(refused), ["spec.track_ids[0]"]);
 

@@ -145,10 +145,10 @@ class Retries(Blocking):
             "grpc.insecure_channel", lambda *args: grpc.intercept_channel(open_channel(*args), interceptor)
         ):
             client = self.client([f"127.0.0.1:{silent.getsockname()[1]}", address])
-        with mock.patch.object(client._nodes, "_send", wraps=client._nodes._send) as send:
+        with mock.patch.object(client._nodes, "_begin", wraps=client._nodes._begin) as begin:
             for listener in range(4):
                 build(client, listener)
-        self.assertEqual(send.call_count, 4)
+        self.assertEqual(begin.call_count, 4)
 
     def test_a_node_that_has_found_its_data_unnoticed_gets_calls_again(self) -> None:
         self.set_constant("andante.nodes.FORGET_CLUSTERS_EVERY_S", 0)

@@ -126,8 +126,7 @@ class ScoredSlates(Blocking):
         self.set_constant("andante.retry.time", mock.Mock(monotonic=lambda: time.monotonic() + sum(skipped_s)))
         client, _ = self.serve(score, finish)
         self.assertIsNone(client.build_scored_slate(RELEVANCES, rank, **WHO | {"deadline_s": 1_000}).error)
-        # An attempt gets half of the 400 seconds that are left.
-        self.assertAlmostEqual(timeouts_s[0], 200, delta=DEADLINE_S)
+        self.assertAlmostEqual(timeouts_s[0], 1_000 - 600, delta=DEADLINE_S)
 
     def test_a_failure_of_either_call_begins_an_outage(self) -> None:
         self.set_constant("andante.retry.LAST_SHARE", 1)

@@ -227,6 +227,7 @@ pub(super) fn collapses<'a>(observed: &'a Observed, history: &'a FunnelHistory) 
 pub(super) fn record(past: &mut SurfaceHistory, traffic: &Traffic, observed: &Observed, history: &FunnelHistory) {
     let now_ms = observed.now_ms;
     past.steps.resize(COMPARED.len(), StepHistory::default());
+    let mut billing_has_stopped = false;
     for position in 0..COMPARED.len() {
         let judged = Judged::new(position, &past.steps, traffic, observed, history);
         let past = &mut past.steps[position];
@@ -235,7 +236,11 @@ pub(super) fn record(past: &mut SurfaceHistory, traffic: &Traffic, observed: &Ob
             end_shortfall(past);
         }
         let window = judged.of_window();
-        if window.input == 0.0 {
+        if judged.step == Step::Billed {
+            billing_has_stopped = past.shortfall.is_some() || is_short(&window);
+        }
+        // The unbilled plays of such a fault must not become the usual ones.
+        if window.input == 0.0 || (judged.step == Step::Unbilled && billing_has_stopped) {
             continue;
         }
         let is_accepted = past.shortfall.is_some()
