@@ -21,7 +21,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tonic::{
     Request,
     client::Grpc,
@@ -42,8 +42,8 @@ const NODES: usize = 3;
 const CAMPAIGNS: usize = 100;
 /// With smaller requests, the driver could not send ten times the capacity.
 const CANDIDATES: usize = 200;
-/// This many slates keep the nodes busy, and wait for well under their deadline.
-const IN_FLIGHT_AT_CAPACITY: usize = 144;
+/// The capacity is the best rate with one of these numbers of slates in flight.
+const IN_FLIGHT: [usize; 3] = [144, 288, 432];
 const PERIOD: Duration = Duration::from_millis(20);
 /// The number of different requests. They repeat.
 const REQUESTS: u64 = 2_048;
@@ -251,20 +251,32 @@ impl Trio {
     /// The slates a second that the nodes answer in time while each of them always has some to work on. It depends on the
     /// callers, because a node reads and writes the slates of one connection together.
     async fn capacity(&self, callers: &[Caller]) -> f64 {
-        let counted = Instant::now() + ONSET..Instant::now() + 2 * ONSET;
+        let mut best: f64 = 0.0;
+        for in_flight in IN_FLIGHT {
+            best = best.max(self.rate_with(in_flight, callers).await);
+        }
+        best
+    }
+
+    async fn rate_with(&self, in_flight: usize, callers: &[Caller]) -> f64 {
+        let counted = Instant::now() + ONSET / 2..Instant::now() + ONSET / 2 + ONSET;
         let keep_busy = async |first: usize| {
             let mut used = 0;
             for (turn, request) in self.requests.iter().cycle().enumerate().skip(first * 7) {
                 let asked = callers[turn % callers.len()].gets_slate(request);
                 let is_used = timeout_at(Instant::now() + SCORE_DEADLINE, asked).await == Ok(true);
                 used += u32::from(is_used && counted.contains(&Instant::now()));
+                if !is_used {
+                    // A client that backs off returns at once.
+                    sleep(PERIOD).await;
+                }
                 if Instant::now() >= counted.end {
                     break;
                 }
             }
             used
         };
-        let used: u32 = join_all((0..IN_FLIGHT_AT_CAPACITY).map(keep_busy)).await.into_iter().sum();
+        let used: u32 = join_all((0..in_flight).map(keep_busy)).await.into_iter().sum();
         f64::from(used) / ONSET.as_secs_f64()
     }
 
