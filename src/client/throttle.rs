@@ -2,7 +2,8 @@
 //!
 //! A refusal costs a node a good part of a slate, so only its clients can keep it at its full rate. There is no limit at
 //! first. A refusal or a late reply halves the calls in flight, and the limit then doubles every half second. A limit below
-//! one is the share of the calls that are sent, which also slows down a fleet of small processes.
+//! one is the share of the calls that are sent, which also slows down a fleet of small processes. A refusal cuts that share to
+//! a quarter, because each small process gets too few refusals to slow down in time otherwise.
 
 use tokio::time::{Duration, Instant};
 
@@ -57,7 +58,7 @@ impl Throttle {
 
     pub(super) fn note_overloaded(&mut self, begun: Instant, now: Instant) {
         self.answered = Some(now);
-        self.halve(begun, now, SHARE_MIN);
+        self.cut_limit(begun, now, SHARE_MIN);
     }
 
     /// Notes a call without an answer in time. A node that is silent altogether is not limited, because its listeners
@@ -65,7 +66,7 @@ impl Throttle {
     pub(super) fn note_timeout(&mut self, begun: Instant, now: Instant) {
         self.latency = Duration::ZERO;
         if self.answered > Some(begun) {
-            self.halve(begun, now, 1.0);
+            self.cut_limit(begun, now, 1.0);
         }
     }
 
@@ -74,11 +75,12 @@ impl Throttle {
         self.answered <= Some(begun) && self.latency < now - begun
     }
 
-    fn halve(&mut self, begun: Instant, now: Instant, lowest: f64) {
+    fn cut_limit(&mut self, begun: Instant, now: Instant, lowest: f64) {
         // A call that was sent before the latest cut says nothing about the new limit.
         if self.cut.is_none_or(|(at, _)| at <= begun) {
             let used = self.limit(now).min(self.in_flight.into());
-            self.cut = Some((now, (used / 2.0).max(lowest)));
+            let divisor = if used < 2.0 { 4.0 } else { 2.0 };
+            self.cut = Some((now, (used / divisor).max(lowest)));
         }
     }
 }
@@ -113,13 +115,13 @@ mod tests {
     fn a_small_process_skips_a_share_of_its_calls_and_sends_all_again_within_two_seconds() {
         let mut now = Instant::now();
         let mut throttle = Throttle::default();
-        for _ in 0..3 {
+        for _ in 0..2 {
             throttle.begin();
             throttle.note_overloaded(now, now);
             throttle.end();
         }
-        assert_eq!((0..80).filter(|_| throttle.has_room(now)).count(), 10);
-        now += 3 * DOUBLING;
+        assert_eq!((0..80).filter(|_| throttle.has_room(now)).count(), 5);
+        now += 4 * DOUBLING;
         assert!((0..80).all(|_| throttle.has_room(now)));
     }
 

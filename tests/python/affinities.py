@@ -58,7 +58,7 @@ class Affinities(Blocking):
         self.nodes[first].answers = [Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED")]
         slates = [self.andante.build_slate({"a": 1}, 1, listener_id="anna", **WHERE) for _ in range(100)]
         self.assertEqual({(slate.error.reason, *slate.tracks) for slate in slates}, {("OVERLOADED", "a")})
-        self.assertEqual(self.calls(), {first: 6})
+        self.assertEqual(self.calls(), {first: 4})
 
     def test_a_silent_node_is_not_cancelled_when_another_one_is_asked(self) -> None:
         self.set_constant("andante.race.SHARE_OF_A_TRY", 0)

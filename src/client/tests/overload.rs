@@ -39,11 +39,11 @@ async fn an_overloaded_node_gets_no_retry_and_fewer_calls_until_it_has_recovered
         assert_eq!(error.status().map(tonic::Status::code), Some(Code::ResourceExhausted));
     }
     assert!(begun.elapsed() < Duration::from_millis(100), "no listener waits");
-    assert_eq!(calls(&nodes), [6, 0]);
+    assert_eq!(calls(&nodes), [4, 0]);
 
     sleep(Duration::from_secs(3)).await;
     slate(&client).await;
-    assert_eq!(calls(&nodes), [7, 0]);
+    assert_eq!(calls(&nodes), [5, 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -58,12 +58,12 @@ class Throttle:
                 self._latency_s = now_s - begun_s
             elif error and error.reason == OVERLOADED:
                 self._answered_at_s = now_s
-                self._halve(begun_s, now_s, SHARE_MIN)
+                self._cut(begun_s, now_s, SHARE_MIN)
             elif error and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
                 self._latency_s = 0.0
                 # The listeners of a silent node should move to another one instead of losing their promotion.
                 if self._answered_at_s > begun_s:
-                    self._halve(begun_s, now_s, 1.0)
+                    self._cut(begun_s, now_s, 1.0)
             self._in_flight -= 1
 
     def may_be_frozen(self, begun_s: float) -> bool:
@@ -81,8 +81,9 @@ class Throttle:
         whole, self._credit = divmod(self._credit + limit, 1)
         return whole > 0
 
-    def _halve(self, begun_s: float, now_s: float, lowest: float) -> None:
+    def _cut(self, begun_s: float, now_s: float, lowest: float) -> None:
         # A call that was sent before the latest cut says nothing about the new limit.
         if self._cut_at_s <= begun_s:
-            self._cut_limit = max(lowest, min(self._limit(now_s), self._in_flight) / 2)
+            used = min(self._limit(now_s), self._in_flight)
+            self._cut_limit = max(lowest, used / (4 if used < 2 else 2))
             self._cut_at_s = now_s

@@ -47,12 +47,12 @@ final class Throttle {
             latencyNs = answeredNs - begunNs;
         } else if (isOverloaded(error)) {
             answeredNs = System.nanoTime();
-            halve(begunNs, SHARE_MIN);
+            cut(begunNs, SHARE_MIN);
         } else if (error.getStatus().getCode() == Status.Code.DEADLINE_EXCEEDED) {
             latencyNs = 0;
             // The listeners of a silent node should move to another one instead of losing their promotion.
             if (answeredNs - begunNs > 0) {
-                halve(begunNs, 1);
+                cut(begunNs, 1);
             }
         }
         inFlight--;
@@ -78,10 +78,11 @@ final class Throttle {
         return hasRoom;
     }
 
-    private void halve(long begunNs, double lowest) {
+    private void cut(long begunNs, double lowest) {
         // A call that was sent before the latest cut says nothing about the new limit.
         if (cutNs - begunNs <= 0) {
-            cutLimit = Math.max(lowest, Math.min(limit(), inFlight) / 2);
+            double used = Math.min(limit(), inFlight);
+            cutLimit = Math.max(lowest, used / (used < 2 ? 4 : 2));
             cutNs = System.nanoTime();
         }
     }
