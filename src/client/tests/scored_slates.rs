@@ -139,7 +139,7 @@ async fn both_calls_share_one_deadline_without_the_time_of_the_model() {
     let node = Scripted::start().await;
     let client = client(&[&node]);
     node.score(Ok(scores()));
-    node.delay_slates(std::time::Duration::from_millis(500));
+    node.delay_slates(Duration::from_millis(500));
     let mut slate_of = model("ba", "bd");
     let rank = |scores: &Scores| {
         if scores.of("d") > 0.0 {
