@@ -20,8 +20,9 @@ pub(super) struct Throttle {
     cut: Option<(Instant, f64)>,
     /// Below a limit of one, each call adds the limit to this. The call that completes a whole one is sent.
     credit: f64,
-    /// When the node last answered, and how long its latest slate took.
+    /// When the node last sent a slate or a refusal.
     answered: Option<Instant>,
+    /// How long the node took for its latest slate.
     latency: Duration,
 }
 

@@ -306,7 +306,7 @@ fn open_records(
             "{group}: the snapshot differs from the one that the leader announced"
         )));
     };
-    // If the records merely ended at an error, a part of them would be stored as the whole. The panic stops the node instead.
+    // A read error must stop the node. If it only ended the iterator, the node would store an incomplete snapshot.
     Ok(snapshot.records.map(move |record| {
         record.unwrap_or_else(|error| panic!("{group}: the snapshot was verified, but cannot be read again: {error}"))
     }))

@@ -410,7 +410,7 @@ impl Metrics {
         self.work.of(crate::rpc::Pool::Scores).refused()
     }
 
-    /// Shows how often each kind of finding occurs in this list.
+    /// Sets the gauge of each kind of finding to the number of its entries in `kinds`.
     pub fn set_findings(&self, kinds: &[String]) {
         for kind in crate::finding::Kind::ALL.iter().map(|kind| kind.name()) {
             let count = kinds.iter().filter(|found| *found == kind).count();

@@ -32,7 +32,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(100);
 const QUIET_PROBES: u32 = 10;
 /// A slate is delayed if it waits for this time. A busy node's own bursts are shorter.
 const DELAY: Duration = Duration::from_millis(2);
-/// Slates wait if more than this part of them is delayed, and at least this many are.
+/// Slates count as waiting if more than one in `DELAYED_PART` is delayed, and at least `DELAYED_MIN` are.
 const DELAYED_PART: u64 = 20;
 const DELAYED_MIN: u64 = 3;
 /// A wait is slow, long or late if it exceeds this part of the default deadline.

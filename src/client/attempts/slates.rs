@@ -28,7 +28,7 @@ static SKIPPED: LazyLock<Status> = LazyLock::new(|| {
 
 type SendAgain<'a, 'b> = &'b (dyn Fn(Service, Request<()>) -> Sent<'a> + Sync);
 
-/// An attempt on its way. It counts in its node's throttle until it is dropped.
+/// A call that has been sent to a node. That node's throttle counts it as in flight until it is dropped.
 struct Running<'a> {
     call: InFlight,
     sent: Sent<'a>,

@@ -76,7 +76,7 @@ const SITUATIONS: [(Through, usize, f64); 8] = [
     (Through::Stubs, 32, 10.0),
 ];
 
-/// Confines the nodes to a part of the time each, until this is dropped.
+/// Limits the CPU time of each node by stopping and continuing its process, until this is dropped.
 struct Confined {
     stop: CancellationToken,
     threads: Vec<thread::JoinHandle<()>>,

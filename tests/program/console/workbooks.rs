@@ -76,7 +76,8 @@ fn a_workbook_that_exceeds_a_limit_is_refused_and_the_node_reads_the_next_one() 
     let far_cell = r#"<row r="20001"><c r="IV20001"><v>1</v></c></row>"#;
     let sparse = workbook(1, "<sst></sst>", &("<row><c><v>1</v></c></row>".repeat(20_000) + far_cell));
     for (file, expected) in [
-        // Each sheet gets a copy of the long path. They would fit into the memory that the allocator usually reserves at the start.
+        // The reader copies the long path for each sheet, which takes 400 MB. The limit must hold although the allocator
+        // usually reserves more than that at its start.
         (workbook_with_path(4_000, "<sst></sst>", "", &"x".repeat(100_000)), "more than 256 MiB of memory"),
         (workbook(1, "<sst><si>", "<row>"), "not a readable .xlsx workbook"),
         (repeated, "larger than 4194304 bytes"),

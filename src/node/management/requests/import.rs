@@ -39,7 +39,7 @@ use crate::{CampaignView, Management, Named, ReadError, WriteError};
 
 /// Records handled together: the new campaigns of a shard are one write, and one confirmation serves all reads of it.
 const TOGETHER: usize = 512;
-/// The same while slates wait. Decoding the records must then fit into one piece of bulk work.
+/// While slates wait, only this many records are handled together, so that decoding them fits into one turn of bulk work.
 const TOGETHER_YIELDING: usize = 64;
 /// Such parts at once: one is written while the next one is read.
 const PARTS: usize = 3;

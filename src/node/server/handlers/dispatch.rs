@@ -38,8 +38,8 @@ use crate::node::Node;
 
 /// Requests at once on one connection, so that one client can't use up the node's memory.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1_024;
-/// Requests that a client has given up before the node, which may have stood still for a moment, came to them. Beyond
-/// this number HTTP/2 breaks the connection with all its requests. A busy client makes fewer in a second.
+/// The most requests that a client may cancel before the node has read them, for example while the node is paused. Beyond
+/// this number, HTTP/2 closes the connection with all its requests. A busy client sends fewer in a second.
 const GIVEN_UP_REQUESTS_MAX: usize = 8_192;
 /// HTTP/2 windows: a batch of outcomes fits without waiting for window updates.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;

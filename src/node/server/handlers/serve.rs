@@ -188,7 +188,7 @@ pub async fn serve<'a>(
     let accepted = connections(listeners.grpc, config.max_connections as usize, tls, node.metrics(), draining.clone());
     let ages = Ages { usual: config.connection_age, rng: Arc::clone(&env.rng) };
     let grpc = serve_each(stream::select(accepted, from_pages), ages, draining.clone(), serve_one);
-    // A socket belongs to the runtime that accepts it, so its slates need no other thread.
+    // The runtime for slates accepts the connections, so that it can read and answer a slate without a change of runtime.
     let grpc = AbortOnDropHandle::new(node.slate_runtime().spawn(grpc));
     let http = http::serve(listeners.http, Arc::clone(&node), draining);
 

@@ -34,7 +34,8 @@ pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, c
         let is_alone = matches!(leadership, Leadership::Follower { leader: None }) && !host.is_serve_only();
         let deadline = Instant::now() + NODE_TIMEOUT;
         let before = std::mem::take(&mut earlier_reports);
-        let earlier_verdict = own_verdict.take().filter(|_| leads);
+        let earlier_verdict = if leads { own_verdict } else { None };
+        own_verdict = None;
         let mut judged = GetClusterStatusResponse::default();
         let mut found = Vec::new();
         let has_window_ended = std::mem::replace(&mut window, clock.now_ms() / WINDOW_MS) != window;
@@ -73,7 +74,9 @@ pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, c
         metrics.set_findings(&verdict.kinds);
         metrics.critical_zones.set(verdict.critical_zones.into());
         // What a node has found without a leader is not worth passing on.
-        own_verdict = own_verdict.filter(|_| leads);
+        if !leads {
+            own_verdict = None;
+        }
 
         // Only the leader shows the other figures, so that they can be summed over the nodes.
         found.retain(|_| leads);

@@ -123,7 +123,8 @@ pub(super) fn collapses<'a>(observed: &Observed, history: &'a FunnelHistory) -> 
         return Vec::new();
     }
     let now_ms = observed.now_ms;
-    // A restart must not hide a silence, so the counts that remain are compared with their share of what is usual.
+    // A node loses its counts in a restart. The usual counts are reduced by the same share, so that a lack of requests
+    // is still noticed.
     let expected = |past: &SurfaceHistory| Usual::of_window(past, now_ms).times(observed.counted_share);
     let of_service = history.service.as_ref().map(expected).unwrap_or_default();
     let service_lacks = of_service.likely - observed.service.window[Step::Requests] as f64;
