@@ -6,8 +6,10 @@
 pub mod ids;
 mod machine;
 pub mod mutants;
+mod overflow;
 mod record;
 
 pub use ids::{BUCKETS, GroupId, NodeId, ShardId, bucket_of};
 pub use machine::{Machine, MachineError};
+pub use overflow::{Chunk, Overflow};
 pub use record::{Record, RecordChange};

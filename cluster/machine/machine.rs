@@ -1,8 +1,10 @@
 //! The seam to the layer above: the state machine that a shard replicates.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
-use crate::{Record, RecordChange};
+use crate::{Overflow, Record, RecordChange};
 
 /// Records could not be restored: the state is damaged or of an unknown version.
 #[derive(Debug, thiserror::Error)]
@@ -40,4 +42,15 @@ pub trait Machine: Send + 'static {
 
     /// A hash over the complete state: equal at equal applied index on every replica.
     fn digest(&self) -> u64;
+
+    /// The rows that the host should keep on disk for the machine. Called after each `apply` and each `restore`.
+    fn overflow(&self) -> Overflow {
+        Overflow::default()
+    }
+
+    /// The positions at which the present state cannot have dropped rows. Called after each `restore`. The host discards
+    /// what it has stored there.
+    fn void_positions(&self) -> Vec<Range<u64>> {
+        Vec::new()
+    }
 }

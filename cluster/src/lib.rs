@@ -7,7 +7,8 @@
 //! - [`mod@env`]: the seams for time, network, randomness, storage and threads (the crate `andante-env`, and
 //!   [`env::Env`]).
 //! - [`storage`]: what a node keeps on disk (the crate `andante-storage`): [`storage::LogStore`] (logs and votes of all
-//!   its groups), [`storage::StateStore`] (records of all its shards), snapshot files.
+//!   its groups), [`storage::StateStore`] (records of all its shards), snapshot files, and the rows that machines
+//!   have dropped ([`storage::overflow`]).
 //! - [`Machine`]: the seam to the layer above (the crate `andante-machine`).
 //! - [`directory`]: the replicated state of group 0: nodes, shards, operations, settings.
 //! - [`raft`]: openraft over these seams.
@@ -41,7 +42,8 @@ pub mod streak;
 pub mod tasks;
 
 pub use andante_machine::{
-    BUCKETS, GroupId, Machine, MachineError, NodeId, Record, RecordChange, ShardId, bucket_of, ids, mutant, mutants,
+    BUCKETS, Chunk, GroupId, Machine, MachineError, NodeId, Overflow, Record, RecordChange, ShardId, bucket_of, ids,
+    mutant, mutants,
 };
 pub use andante_storage as storage;
 

@@ -2,7 +2,10 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
-use super::{EngineLogStore, LogEngineConfig, LogStore, SledState, SnapshotFiles, SnapshotStore, StateStore, Stores};
+use super::{
+    EngineLogStore, LogEngineConfig, LogStore, OverflowFolder, SledState, SnapshotFiles, SnapshotStore, StateStore,
+    Stores, overflow::OverflowFiles,
+};
 use andante_env::{Blocking, Clock};
 
 /// Free bytes on the disk of a file or directory, without the space that is reserved for root.
@@ -52,6 +55,10 @@ impl Stores for DiskStores {
 
     fn open_snapshots(&self, dir: &Path, _blocking: &dyn Blocking) -> io::Result<Arc<dyn SnapshotStore>> {
         Ok(Arc::new(SnapshotFiles::open(dir)?))
+    }
+
+    fn open_overflow(&self, dir: &Path) -> io::Result<Arc<dyn OverflowFolder>> {
+        Ok(Arc::new(OverflowFiles::open(dir)?))
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {

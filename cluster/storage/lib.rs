@@ -5,6 +5,7 @@
 //! | [`LogStore`] | logs, votes, committed and purged ids of all groups of a node | raft-engine |
 //! | [`StateStore`] | records of all shards of a node, with their log index | sled |
 //! | [`SnapshotStore`] | one snapshot per group | plain files |
+//! | [`OverflowFolder`] | the rows that machines have dropped, see [`overflow`] | plain files |
 //!
 //! Each has one contract suite (`cluster/storage/tests/`), which every implementation passes, and an in-memory twin
 //! ([`memory`]) for tests. Errors are `io::Error`: the disk's. Damage (synced data that reads back wrong) is
@@ -16,6 +17,7 @@ mod file_lock;
 mod log_engine;
 mod log_op;
 pub mod memory;
+pub mod overflow;
 mod snapshot_files;
 mod snapshot_format;
 mod state_sled;
@@ -41,6 +43,8 @@ pub trait Stores: Send + Sync + 'static {
     fn open_state(&self, dir: &Path, blocking: &dyn Blocking) -> io::Result<Arc<dyn StateStore>>;
     /// Opens or creates the folder of snapshot files.
     fn open_snapshots(&self, dir: &Path, blocking: &dyn Blocking) -> io::Result<Arc<dyn SnapshotStore>>;
+    /// Opens the folder of the rows that machines have dropped.
+    fn open_overflow(&self, dir: &Path) -> io::Result<Arc<dyn OverflowFolder>>;
     /// Free bytes on the disk of `dir`. The node refuses new work while there are too few.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
     /// The disk space that the files below `dir` take, or 0 if it is not known.
@@ -260,6 +264,27 @@ pub trait SnapshotInstall: Send + 'static {
     /// Verifies the whole file, syncs it and publishes it as [`SnapshotStore::publish`] does. `InvalidData`: what
     /// arrived is damaged, incomplete or another group's; the older snapshot is still there.
     fn publish(self: Box<Self>) -> io::Result<SnapshotInfo>;
+}
+
+/// The files of an [`overflow::OverflowStore`]. Blocking; called on blocking threads only.
+pub trait OverflowFolder: Send + Sync + 'static {
+    /// The name and the size of each file, in any order.
+    fn list(&self) -> io::Result<Vec<(String, u64)>>;
+
+    /// The content of a file. A missing file is `io::ErrorKind::NotFound`.
+    fn read(&self, name: &str) -> io::Result<Vec<u8>>;
+
+    /// Writes a file durably. It appears complete or not at all.
+    fn publish(&self, name: &str, content: &[u8]) -> io::Result<()>;
+
+    /// Removes a file if it exists. It may return after a crash, until [`OverflowFolder::sync_removals`] is called.
+    fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// Makes all removals durable.
+    fn sync_removals(&self) -> io::Result<()>;
+
+    /// Free bytes on the disk.
+    fn free_bytes(&self) -> io::Result<u64>;
 }
 
 /// Longest key of a record.

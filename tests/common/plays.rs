@@ -89,6 +89,17 @@ impl Plays {
         status.readers.into_iter().find(|reader| reader.name == name).expect("the reader exists")
     }
 
+    /// Bills until the backlog of a single node has dropped all present rows and some more, and deletes their files.
+    /// Returns the number of new plays. The backlog's limit must be 16 KiB.
+    pub(crate) fn lose_rows(&mut self) -> u64 {
+        let shards = self.reader("parquet").cursors.len();
+        let billed = self.bill(600 * shards).len() as u64;
+        assert!(self.cluster.terminate(0).success());
+        fs::remove_dir_all(self.cluster.members[0].data_dir.join("overflow")).expect("there are files");
+        self.cluster.restart(0);
+        billed
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.cluster.dir().join(name)
     }

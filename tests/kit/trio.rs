@@ -217,6 +217,7 @@ impl Trio {
             member.stores.open_log(Path::new(""), &Inline).map(drop),
             member.stores.open_state(Path::new(""), &Inline).map(drop),
             member.stores.open_snapshots(Path::new(""), &Inline).map(drop),
+            member.stores.open_overflow(Path::new("")).map(drop),
         ] {
             cut_off.expect("opens");
         }

@@ -1,5 +1,6 @@
 //! Late outcomes, reversals, the feed, the decision log and lift on running nodes.
 
+mod disk;
 mod placements;
 
 use std::{
@@ -424,7 +425,7 @@ async fn a_former_owner_pays_for_its_late_play_after_a_deletion_until_an_operato
     served.stop().await;
 }
 
-/// The manual states for how long the default backlog lasts at this rate.
+/// A reader that keeps up at this rate is served from memory.
 #[tokio::test(start_paused = true)]
 async fn the_default_backlog_holds_four_minutes_of_a_shard_that_bills_1700_plays_a_second() {
     const PLAYS: u64 = 100;

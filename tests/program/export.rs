@@ -143,7 +143,7 @@ fn nothing_is_acknowledged_if_the_target_is_exchanged_right_after_a_file_was_wri
 
 #[test]
 fn markers_move_while_shards_are_idle_and_wait_for_gaps_to_be_accepted() {
-    let plays = Plays::start(1, 2);
+    let mut plays = Plays::start(1, 2);
     let clock = SystemClock::default();
     let begun_ms = clock.now_ms();
     let day = |ms| date_of(ms).to_string();
@@ -166,9 +166,7 @@ fn markers_move_while_shards_are_idle_and_wait_for_gaps_to_be_accepted() {
     rename(days.join(&names(&days)[0]), &old_folder);
 
     plays.exits(0, "feed limit 16KiB");
-    while plays.reader("parquet").dropped_rows == 0 {
-        plays.bill(100);
-    }
+    plays.lose_rows();
     let held_ms = complete_until_ms(&plays);
     for _ in 0..2 {
         plays.fails(9, "feed run export --once --compact", "--accept");

@@ -5,6 +5,7 @@ mod duckdb;
 mod export;
 mod faults;
 mod invoices;
+mod outage;
 mod plays;
 mod recovery;
 mod replay;

@@ -16,7 +16,7 @@ use andante_cluster::{
     env::Blocking,
     host::offline::COPIES,
     storage::{
-        LogEntry, LogStore, OnFlush, SnapshotInfo, SnapshotStore, StateStore, Stores,
+        LogEntry, LogStore, OnFlush, OverflowFolder, SnapshotInfo, SnapshotStore, StateStore, Stores,
         memory::{DiskObserver, LogOp, MemorySnapshots, MemoryStateDisk, MemoryStores, StateOp},
     },
 };
@@ -211,6 +211,10 @@ impl Stores for Disks {
         Ok(Arc::new(open))
     }
 
+    fn open_overflow(&self, dir: &Path) -> io::Result<Arc<dyn OverflowFolder>> {
+        self.stores.open_overflow(dir)
+    }
+
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
         self.stores.free_bytes(dir)
     }
@@ -244,6 +248,10 @@ impl Stores for Recovering {
 
     fn open_snapshots(&self, dir: &Path, blocking: &dyn Blocking) -> io::Result<Arc<dyn SnapshotStore>> {
         self.of(dir)?.open_snapshots(dir, blocking)
+    }
+
+    fn open_overflow(&self, dir: &Path) -> io::Result<Arc<dyn OverflowFolder>> {
+        self.of(dir)?.open_overflow(dir)
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {

@@ -1398,6 +1398,45 @@ pub struct FollowerReport {
     #[prost(uint64, tag = "6")]
     pub snapshot_ms: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadOverflowRequest {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The position of the first row that is wanted.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    /// About how much is wanted. With 0, the response says which rows the node has.
+    #[prost(uint64, tag = "3")]
+    pub max_bytes: u64,
+}
+/// It has either `chunks` or the other fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadOverflowResponse {
+    /// The chunks in the form of a file, with its checksum. There are none if the node lacks the position.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub chunks: ::prost::bytes::Bytes,
+    /// The dropped positions that somebody still needs, as far as the node has applied the log.
+    #[prost(message, optional, tag = "2")]
+    pub needed: ::core::option::Option<Positions>,
+    /// The positions that the node has, in ascending order.
+    #[prost(message, repeated, tag = "3")]
+    pub held: ::prost::alloc::vec::Vec<Positions>,
+    /// The needed positions that the node does not have, apart from expired ones.
+    #[prost(message, repeated, tag = "4")]
+    pub lacking: ::prost::alloc::vec::Vec<Positions>,
+    /// Whether the node has room for copies of those.
+    #[prost(bool, tag = "5")]
+    pub has_room: bool,
+}
+/// Consecutive positions of rows.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Positions {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// The position after the last row.
+    #[prost(uint64, tag = "2")]
+    pub until: u64,
+}
 /// Generated client implementations.
 pub mod peer_service_client {
     #![allow(
@@ -1653,6 +1692,33 @@ pub mod peer_service_client {
                 .insert(GrpcMethod::new("andante.cluster.v1.PeerService", "Report"));
             self.inner.unary(req, path, codec).await
         }
+        /// Reads the rows that the called node's machine has dropped, or says which of them the node has. It needs feature level 9.
+        pub async fn read_overflow(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadOverflowRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadOverflowResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.cluster.v1.PeerService/ReadOverflow",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.cluster.v1.PeerService", "ReadOverflow"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1719,6 +1785,14 @@ pub mod peer_service_server {
             &self,
             request: tonic::Request<super::ReportRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status>;
+        /// Reads the rows that the called node's machine has dropped, or says which of them the node has. It needs feature level 9.
+        async fn read_overflow(
+            &self,
+            request: tonic::Request<super::ReadOverflowRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadOverflowResponse>,
+            tonic::Status,
+        >;
     }
     /// Served on each node's peer address. All calls except Join require a certificate of the cluster.
     #[derive(Debug)]
@@ -2101,6 +2175,51 @@ pub mod peer_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.cluster.v1.PeerService/ReadOverflow" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadOverflowSvc<T: PeerService>(pub Arc<T>);
+                    impl<
+                        T: PeerService,
+                    > tonic::server::UnaryService<super::ReadOverflowRequest>
+                    for ReadOverflowSvc<T> {
+                        type Response = super::ReadOverflowResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadOverflowRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as PeerService>::read_overflow(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadOverflowSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

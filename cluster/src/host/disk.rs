@@ -77,6 +77,11 @@ impl DiskGuard {
         }
     }
 
+    /// The free bytes that dropped rows must leave to the node's other data.
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.limit_bytes().max(room::RESERVE_BYTES)
+    }
+
     fn update(&self, free_bytes: u64) {
         let limit_bytes = self.limit_bytes();
         // Hysteresis: low below the limit, no longer low from a tenth above it.

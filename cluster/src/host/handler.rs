@@ -24,8 +24,8 @@ use crate::{
     proto::{
         AddNode, AnnounceRequest, AnnounceResponse, JoinRequest, JoinResponse, LeadsNotice, LedGroup, NotLeader,
         PeerAddress, ProposeApplied, ProposeOverloaded, ProposeRequest, ProposeResponse, ReadIndexRequest,
-        ReadIndexResponse, ReportResponse, directory_command::Command, directory_reply, propose_response,
-        read_index_response,
+        ReadIndexResponse, ReadOverflowRequest, ReadOverflowResponse, ReportResponse, directory_command::Command,
+        directory_reply, propose_response, read_index_response,
     },
     raft::types::{Raft, Vote},
     security::{Authority, JoinRefused, JoinSecrets},
@@ -141,6 +141,10 @@ impl PeerHandler for Handler {
             Some(shared) => report::report(&shared, probes, deadline).await,
             None => ReportResponse::default(),
         }
+    }
+
+    async fn read_overflow(&self, request: ReadOverflowRequest) -> Result<ReadOverflowResponse, Status> {
+        self.shared().ok_or_else(stopping)?.answer_overflow(request).await
     }
 
     fn answer(&self, from: NodeId, question: Bytes) -> Option<BoxFuture<'static, Bytes>> {

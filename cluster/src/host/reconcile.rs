@@ -33,6 +33,8 @@ use crate::{
 const POLL_EVERY: Duration = Duration::from_secs(1);
 /// Pause between two observations of one group: its metrics change with every entry.
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
+/// Pause between two checks whether the remaining members have copied the dropped rows.
+const COPY_PAUSE: Duration = Duration::from_millis(250);
 /// Timeout of one step, which takes two log entries. After it the group is observed again.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Waits after failures.
@@ -162,6 +164,11 @@ async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
         // A missing node may never arrive. To plan without it, the directory must know the shard's present nodes.
         let is_to_be_told = matches!(step, Step::CatchUp(_))
             && seen.group.voter_sets.last().is_some_and(|voters| !is_known(id, voters, &now));
+        if let Some(node) = awaited_copier(&shared, id, &seen, &step, &wanted).await {
+            wait_log.copies(id, node);
+            sleep(COPY_PAUSE).await;
+            continue;
+        }
         let failed = match &step {
             _ if is_there || is_to_be_told => {
                 let confirmed = confirm(&shared, id, &seen, &now, is_there.then_some(&wanted)).await;
@@ -217,6 +224,22 @@ async fn settle(shared: Arc<Shared>, group: Arc<Group>) -> GroupId {
             }
         }
     }
+}
+
+/// The node that must first copy dropped rows, if this step would remove a member that has them.
+async fn awaited_copier(
+    shared: &Shared,
+    group: GroupId,
+    seen: &GroupObservation,
+    step: &Step,
+    wanted: &Members,
+) -> Option<NodeId> {
+    if !matches!(step, Step::ChangeVoters(_) | Step::RemoveLearners(_)) {
+        return None;
+    }
+    let members = seen.group.voter_sets.last()?.union(&seen.group.learners).copied().collect();
+    let staying = Vec::from_iter(wanted.voters.union(&wanted.learners).copied());
+    shared.awaited_for_overflow(group.shard()?, members, &staying).await
 }
 
 /// Whether this node's copy of a shard's target is current. A leader with a stale copy would add members again that
@@ -301,12 +324,24 @@ struct WaitLog {
 }
 
 impl WaitLog {
-    fn look(&mut self, group: GroupId, seen: &GroupObservation, step: &Step) {
+    /// How long the step has waited, if that should be logged now.
+    fn due(&mut self) -> Option<Duration> {
         let waited = self.since.get_or_insert_with(Instant::now).elapsed();
         if waited < REPORT_AFTER * (1 << self.reports.min(6)) {
-            return;
+            return None;
         }
         self.reports += 1;
+        Some(waited)
+    }
+
+    fn copies(&mut self, group: GroupId, node: NodeId) {
+        if let Some(waited) = self.due() {
+            tracing::info!(%group, node, waited_s = waited.as_secs(), "a replica stays until its rows on disk are copied");
+        }
+    }
+
+    fn look(&mut self, group: GroupId, seen: &GroupObservation, step: &Step) {
+        let Some(waited) = self.due() else { return };
         let (Step::CatchUp(nodes) | Step::Successor(nodes)) = step else {
             tracing::warn!(%group, waited_s = waited.as_secs(), "a change of the group's members was not committed. Check that most of its nodes are running");
             return;

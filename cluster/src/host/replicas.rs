@@ -163,7 +163,9 @@ async fn remove(shared: &Arc<Shared>, replica: Arc<Replica>) -> io::Result<()> {
         on_thread.stores.state.remove_group(group)?;
         on_thread.stores.snapshots.remove_group(group)?;
         // A machine that is still referenced elsewhere becomes empty.
-        machine.replace(&mut std::iter::empty(), Applied::default())
+        machine.replace(&mut std::iter::empty(), Applied::default())?;
+        on_thread.overflow().remove_groups(|other| other == group);
+        Ok(())
     });
     removed.await.unwrap_or_else(|| Err(io::Error::other("removing the replica panicked")))?;
     tracing::info!(%group, "the replica is removed");

@@ -21,6 +21,7 @@ use super::{
     gate::Gate,
     group::leaders::LeaderTable,
     meter::Meter,
+    overflow::LostRows,
     size::Sizes,
     standing::{Standing, StandingCell},
     table::GroupTable,
@@ -76,6 +77,8 @@ pub(super) struct Shared {
     pub(super) meter: Meter,
     /// The sizes of the replicas here.
     pub(super) sizes: Arc<Sizes>,
+    /// The dropped rows that no replica has.
+    pub(super) lost_rows: LostRows,
     /// Watches the free space of this node's disk.
     pub(super) disk: Arc<DiskGuard>,
     /// What decides whether this node and its peers are fit to lead.

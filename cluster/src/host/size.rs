@@ -5,13 +5,13 @@
 //! its size divided by a threshold, and then counts as at least the threshold. The hash of its key stands in for the
 //! random number, so a change needs only the record's new size.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{GroupId, Machine, MachineError, Record, RecordChange};
+use crate::{GroupId, Machine, MachineError, Overflow, Record, RecordChange};
 
 /// The threshold doubles when the sample has more records than this. The standard error is then 3 to 4.5 %.
 const SAMPLED_MAX: usize = 1_024;
@@ -134,6 +134,14 @@ impl Machine for Measured {
         restored
     }
 
+    fn overflow(&self) -> Overflow {
+        self.machine.overflow()
+    }
+
+    fn void_positions(&self) -> Vec<Range<u64>> {
+        self.machine.void_positions()
+    }
+
     fn digest(&self) -> u64 {
         self.machine.digest()
     }
@@ -184,7 +192,7 @@ mod tests {
         }
     }
 
-    fn put(machine: &mut dyn Machine, keys: std::ops::Range<u64>, length: impl Fn(u64) -> usize) {
+    fn put(machine: &mut dyn Machine, keys: Range<u64>, length: impl Fn(u64) -> usize) {
         for key in keys {
             machine.apply(1, &[&key.to_be_bytes()[..], &length(key).to_le_bytes()].concat().into());
         }

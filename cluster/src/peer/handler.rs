@@ -12,7 +12,7 @@ use crate::{
     GroupId, NodeId,
     proto::{
         AnnounceRequest, AnnounceResponse, JoinRequest, JoinResponse, LeadsNotice, ProposeRequest, ProposeResponse,
-        ReadIndexRequest, ReadIndexResponse, ReportResponse,
+        ReadIndexRequest, ReadIndexResponse, ReadOverflowRequest, ReadOverflowResponse, ReportResponse,
     },
     raft::types::{Raft, Vote},
     storage::SnapshotInstall,
@@ -78,6 +78,12 @@ pub trait PeerHandler: Send + Sync + 'static {
 
     /// The state of this node's groups.
     async fn report(&self, probes: bool, deadline: Instant) -> ReportResponse;
+
+    /// The rows that a machine on this node has dropped, or which of them the node has.
+    async fn read_overflow(&self, request: ReadOverflowRequest) -> Result<ReadOverflowResponse, Status> {
+        let _ = request;
+        Err(Status::unimplemented("this node keeps no dropped rows"))
+    }
 
     /// The answer of the layer above to a question of its counterpart on another node; `None`: it is not running.
     fn answer(&self, from: NodeId, question: Bytes) -> Option<BoxFuture<'static, Bytes>> {

@@ -332,6 +332,11 @@ impl Peers {
         }
     }
 
+    /// Waits as long as this much of a group's snapshot would take, so that other copies keep to the same rate.
+    pub(crate) async fn pace(&self, group: GroupId, bytes: u64) {
+        self.inner.pace(group, bytes).await;
+    }
+
     /// Progress of a snapshot that this node is sending to another one.
     pub fn transfer(&self, group: GroupId, to: NodeId) -> Option<Transfer> {
         self.inner.transfers.lock().get(&(group, to)).copied()

@@ -13,7 +13,8 @@ use crate::{
     proto::{
         AnnounceRequest, AnnounceResponse, FramesRequest, FramesResponse, InstallSnapshotRequest,
         InstallSnapshotResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, ReadIndexRequest,
-        ReadIndexResponse, ReportRequest, ReportResponse, peer_service_server::PeerService,
+        ReadIndexResponse, ReadOverflowRequest, ReadOverflowResponse, ReportRequest, ReportResponse,
+        peer_service_server::PeerService,
     },
 };
 
@@ -104,6 +105,13 @@ impl PeerService for PeerCalls {
         let deadline = deadline(request.metadata());
         let probes = !request.into_inner().without_probe;
         Ok(Response::new(self.handler.report(probes, deadline).await))
+    }
+
+    async fn read_overflow(
+        &self,
+        request: Request<ReadOverflowRequest>,
+    ) -> Result<Response<ReadOverflowResponse>, Status> {
+        Ok(Response::new(self.handler.read_overflow(request.into_inner()).await?))
     }
 }
 

@@ -214,6 +214,11 @@ impl Inner {
         if groups.contains(&group) && !is_late { use_rate(throttle) } else { use_rate(&mut self.rate.lock()) }
     }
 
+    /// Counts bytes against a group's rate, and waits until the rate has allowed them.
+    pub(super) async fn pace(&self, group: GroupId, bytes: u64) {
+        sleep_until(self.with_rate(group, false, |rate| rate.take(bytes, Instant::now()))).await;
+    }
+
     /// The chunks of a file, at the group's rate. A failed read ends the stream early, which the receiver detects.
     fn chunks(
         self: Arc<Self>,

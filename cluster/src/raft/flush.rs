@@ -13,7 +13,12 @@ use super::{
     log::FlushGate,
     replica::{Cut, FlushSignals, Replica},
 };
-use crate::{GroupId, Machine, Record, env::Blocking, fatal::Fatal, storage::StateStore};
+use crate::{
+    GroupId, Machine, Record,
+    env::Blocking,
+    fatal::Fatal,
+    storage::{StateStore, overflow::OverflowStore},
+};
 
 /// The shortest time from the first change to the pass that makes it durable. The log has all entries, so waiting loses
 /// nothing, and a record that changes often is written only once.
@@ -35,6 +40,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(10);
 /// Makes the changed records of all groups of a node durable.
 pub struct Flusher {
     state: Arc<dyn StateStore>,
+    overflow: Arc<OverflowStore>,
     blocking: Arc<dyn Blocking>,
     signals: Arc<FlushSignals>,
     replicas: Mutex<Vec<Arc<Replica>>>,
@@ -61,9 +67,15 @@ impl Drop for Pass<'_> {
 
 impl Flusher {
     /// A flusher without groups. [`Flusher::run`] does its work.
-    pub fn new(state: Arc<dyn StateStore>, blocking: Arc<dyn Blocking>, fatal: Fatal) -> Arc<Self> {
+    pub fn new(
+        state: Arc<dyn StateStore>,
+        overflow: Arc<OverflowStore>,
+        blocking: Arc<dyn Blocking>,
+        fatal: Fatal,
+    ) -> Arc<Self> {
         Arc::new(Self {
             state,
+            overflow,
             blocking,
             signals: Arc::default(),
             replicas: Mutex::default(),
@@ -74,9 +86,15 @@ impl Flusher {
         })
     }
 
+    /// The rows that the groups' machines have dropped.
+    pub(crate) fn overflow(&self) -> &Arc<OverflowStore> {
+        &self.overflow
+    }
+
     /// Adds a group whose machine and durable records are at `applied`.
     pub fn add(&self, group: GroupId, machine: Box<dyn Machine>, applied: Applied, gate: FlushGate) -> Arc<Replica> {
-        let replica = Replica::new(group, machine, applied, gate, self.signals.clone(), self.fatal.clone());
+        let signals = self.signals.clone();
+        let replica = Replica::new(group, machine, applied, gate, signals, self.overflow.clone(), self.fatal.clone());
         let replica = Arc::new(replica);
         self.replicas.lock().push(replica.clone());
         replica
@@ -159,7 +177,11 @@ impl Flusher {
         }
         let state = self.state.clone();
         let pass_since = self.pass_since.clone();
+        let overflow = self.overflow.clone();
         let written = self.blocking.call_in_background(move || {
+            // The dropped rows come first. Once the records are durable, a restart no longer repeats the entries that
+            // dropped them, and the log may be purged.
+            overflow.save();
             let mut written = Vec::new();
             for (replica, Cut { changes, applied }) in cuts {
                 state.write(replica.group(), &changes(), &codec::encode_applied(&applied))?;

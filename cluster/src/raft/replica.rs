@@ -20,7 +20,7 @@ use super::{
     transfers::{Position, Transfers},
     types::{Entry, LeaderId, LogId, Reply, StoredMembership},
 };
-use crate::{GroupId, Machine, Record, RecordChange, fatal::Fatal};
+use crate::{GroupId, Machine, Record, RecordChange, fatal::Fatal, storage::overflow::OverflowStore};
 
 /// Applied entries after which changed records are made durable at once. Bounds what a restart applies again and the
 /// size of one batch, while a hot record is still written once for thousands of changes.
@@ -126,6 +126,7 @@ pub struct Replica {
     installing: AtomicBool,
     gate: FlushGate,
     signals: Arc<FlushSignals>,
+    overflow: Arc<OverflowStore>,
     /// The log index of the durable records.
     durable: watch::Sender<Option<u64>>,
     /// The leader that proposed the entry applied last.
@@ -145,8 +146,10 @@ impl Replica {
         applied: Applied,
         gate: FlushGate,
         signals: Arc<FlushSignals>,
+        overflow: Arc<OverflowStore>,
         fatal: Fatal,
     ) -> Self {
+        follow_restored(&overflow, group, &*machine);
         let last = applied.last;
         Self {
             group,
@@ -157,6 +160,7 @@ impl Replica {
             installing: AtomicBool::new(false),
             gate,
             signals,
+            overflow,
             durable: watch::Sender::new(last.map(|id| id.index)),
             applied_by: watch::Sender::new(last.map(|id| id.leader_id)),
             publishing: tokio::sync::Mutex::default(),
@@ -284,7 +288,9 @@ impl Replica {
                 EntryPayload::Blank => Reply::default(),
                 EntryPayload::Normal(command) => {
                     self.applied_bytes.fetch_add(command.0.len() as u64, Ordering::Relaxed);
-                    Reply(core.machine.apply(id.index, &command.0))
+                    let reply = core.machine.apply(id.index, &command.0);
+                    self.overflow.follow(self.group, core.machine.overflow());
+                    Reply(reply)
                 }
                 EntryPayload::Membership(membership) => {
                     self.applied.lock().membership = StoredMembership::new(Some(id), membership);
@@ -361,6 +367,7 @@ impl Replica {
             core.machine.restore(records).map_err(codec::damaged)?;
             // The store already has the restored records.
             drop(core.machine.take_changes());
+            follow_restored(&self.overflow, self.group, &*core.machine);
             core.cut_at = last;
             *self.applied.lock() = applied;
             core.applies_since_cut = 0;
@@ -369,6 +376,14 @@ impl Replica {
         self.applied_by.send_replace(last.map(|id| id.leader_id));
         Ok(())
     }
+}
+
+/// Fits a group's dropped rows to a machine that has just been restored.
+fn follow_restored(overflow: &OverflowStore, group: GroupId, machine: &dyn Machine) {
+    for void in machine.void_positions() {
+        overflow.discard(group, &void);
+    }
+    overflow.follow(group, machine.overflow());
 }
 
 /// The message of a panic.

@@ -337,6 +337,7 @@ mod tests {
         storage::{
             StateStore,
             memory::{DiskObserver, MemoryStores, StateOp},
+            overflow::OverflowStore,
         },
     };
 
@@ -345,7 +346,8 @@ mod tests {
     fn replica_on(memory: &MemoryStores, group: GroupId) -> (Arc<Replica>, Arc<GroupStores>) {
         let state: Arc<dyn StateStore> = Arc::new(memory.state.open());
         let blocking: Arc<dyn Blocking> = Arc::new(OsThreads);
-        let flusher = Flusher::new(state.clone(), blocking.clone(), Fatal::default());
+        let overflow = Arc::new(OverflowStore::open(memory.overflow.open(), 0).expect("opens"));
+        let flusher = Flusher::new(state.clone(), overflow, blocking.clone(), Fatal::default());
         let (machine, _) = DirectoryMachine::new();
         let replica = flusher.add(group, Box::new(machine), Applied::default(), FlushGate::new(None));
         let snapshots = Arc::new(memory.snapshots.open());

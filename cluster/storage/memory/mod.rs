@@ -9,6 +9,7 @@
 
 mod faults;
 mod log;
+mod overflow;
 mod snapshots;
 mod state;
 mod stores;
@@ -16,6 +17,7 @@ mod stores;
 pub use super::log_op::LogOp;
 pub use faults::{Crash, DiskObserver, Store, Unsynced};
 pub use log::{MemoryLogDisk, MemoryLogStore};
+pub use overflow::MemoryOverflowDisk;
 pub use snapshots::{MemorySnapshotDisk, MemorySnapshots};
 pub use state::{MemoryState, MemoryStateDisk, StateOp};
 pub use stores::MemoryStores;

@@ -2,8 +2,11 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
-use super::{Crash, DiskObserver, MemoryLogDisk, MemorySnapshotDisk, MemoryStateDisk, Store, Unsynced, faults::Faults};
-use crate::{LogStore, SnapshotStore, StateStore, Stores};
+use super::{
+    Crash, DiskObserver, MemoryLogDisk, MemoryOverflowDisk, MemorySnapshotDisk, MemoryStateDisk, Store, Unsynced,
+    faults::Faults,
+};
+use crate::{LogStore, OverflowFolder, SnapshotStore, StateStore, Stores};
 use andante_env::{Blocking, Rng};
 
 /// In-memory stores of one node, whatever directories they are opened with. A node started again with a clone of them
@@ -16,12 +19,15 @@ pub struct MemoryStores {
     pub state: MemoryStateDisk,
     /// Snapshots.
     pub snapshots: MemorySnapshotDisk,
+    /// The rows that machines have dropped.
+    pub overflow: MemoryOverflowDisk,
 }
 
 impl MemoryStores {
     /// Sets what [`Stores::free_bytes`] answers while the disk is not full; without limit at first.
     pub fn set_free_bytes(&self, free_bytes: u64) {
         self.snapshots.set_free_bytes(free_bytes);
+        self.overflow.set_room_bytes(free_bytes);
     }
 
     /// While the disk is full, what needs space fails with `io::ErrorKind::StorageFull`: log and state store for good
@@ -59,6 +65,7 @@ impl MemoryStores {
     /// for unsynced data is drawn from `rng`.
     pub fn crash(&self, rng: &dyn Rng) -> Crash {
         self.snapshots.crash();
+        self.overflow.crash();
         let log_batch = self.log.crash(Unsynced::draw(rng));
         let (state_written, state_lost) = self.state.crash(rng);
         Crash { log_batch, state_written, state_lost }
@@ -69,6 +76,7 @@ impl MemoryStores {
         self.log.wipe();
         self.state.wipe();
         self.snapshots.wipe();
+        self.overflow.wipe();
     }
 
     /// How often the log was opened with a torn tail, which was cut.
@@ -90,6 +98,7 @@ impl MemoryStores {
         self.log.faults(&mut call);
         self.state.faults(&mut call);
         self.snapshots.faults(&mut call);
+        self.overflow.faults(&mut call);
     }
 }
 
@@ -106,6 +115,10 @@ impl Stores for MemoryStores {
 
     fn open_snapshots(&self, _dir: &Path, _blocking: &dyn Blocking) -> io::Result<Arc<dyn SnapshotStore>> {
         Ok(Arc::new(self.snapshots.open()))
+    }
+
+    fn open_overflow(&self, _dir: &Path) -> io::Result<Arc<dyn OverflowFolder>> {
+        Ok(self.overflow.open())
     }
 
     fn free_bytes(&self, _dir: &Path) -> io::Result<u64> {

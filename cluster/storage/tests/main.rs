@@ -5,6 +5,7 @@ mod disk_faults;
 mod log_engine_damage;
 mod log_store;
 mod log_store_contract;
+mod overflow_contract;
 mod sim_disk;
 mod snapshot_store_contract;
 mod state_store;

@@ -12,7 +12,7 @@ use andante_cluster::{
         log::{FlushGate, GroupLog},
         machine::{GroupMachine, GroupStores},
     },
-    storage::{LogStore, SnapshotStore, StateStore, memory::MemoryStores},
+    storage::{LogStore, SnapshotStore, StateStore, memory::MemoryStores, overflow::OverflowStore},
 };
 use tokio::task::AbortHandle;
 
@@ -68,7 +68,8 @@ impl Storage {
         let blocking: Arc<dyn Blocking> = Arc::new(Pool);
         let found = log.recovered().remove(&group).unwrap_or_default();
         let log = GroupLog::open(log, group, found, Fatal::default()).expect("decodes");
-        let flusher = Flusher::new(state.clone(), blocking.clone(), Fatal::default());
+        let overflow = Arc::new(OverflowStore::open(MemoryStores::default().overflow.open(), 0).expect("opens"));
+        let flusher = Flusher::new(state.clone(), overflow, blocking.clone(), Fatal::default());
         let gate = gate.unwrap_or_else(|| log.gate().clone());
         let replica = flusher.add(group, Box::<Counters>::default(), Applied::default(), gate);
         let run = tokio::spawn(flusher.clone().run()).abort_handle();

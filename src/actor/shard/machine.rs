@@ -2,10 +2,11 @@
 
 use std::{
     fmt,
+    ops::Range,
     sync::{Arc, atomic::Ordering},
 };
 
-use andante_cluster::{Machine, MachineError, Record, RecordChange, ShardId};
+use andante_cluster::{Machine, MachineError, Overflow, Record, RecordChange, ShardId};
 #[cfg(andante_mutants)]
 use andante_machine::mutant;
 use bytes::Bytes;
@@ -189,6 +190,14 @@ impl Machine for BookMachine {
 
     fn digest(&self) -> u64 {
         self.shard.book.read().digest()
+    }
+
+    fn overflow(&self) -> Overflow {
+        self.shard.book().feed_overflow()
+    }
+
+    fn void_positions(&self) -> Vec<Range<u64>> {
+        self.shard.book().void_feed_positions()
     }
 }
 

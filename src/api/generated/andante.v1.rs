@@ -9755,13 +9755,13 @@ pub struct FeedReader {
     /// When it was created, in UTC milliseconds.
     #[prost(uint64, tag = "3")]
     pub created_ms: u64,
-    /// The number of rows in the backlog after its acknowledged positions, including rows for other readers.
+    /// The number of rows in memory and on disk after its acknowledged positions, including rows for other readers.
     #[prost(uint64, tag = "4")]
     pub lag_rows: u64,
     /// The age of the oldest of these rows, in milliseconds.
     #[prost(uint64, tag = "5")]
     pub lag_ms: u64,
-    /// The number of rows that were dropped before it had acknowledged them.
+    /// The number of rows after its acknowledged positions that no replica has. It gets GAP rows in their place.
     #[prost(uint64, tag = "6")]
     pub dropped_rows: u64,
     /// Identifies this reader in this cluster. A later reader of the same name has another id, and begins with its own
@@ -10233,7 +10233,7 @@ pub enum FeedRowKind {
     Change = 5,
     /// An outcome that did not bill was recorded.
     Outcome = 6,
-    /// Rows were lost, because the backlog was full or the shard was recovered by force.
+    /// Rows were lost, because no replica had them any longer or the shard was recovered by force.
     Gap = 7,
     /// An operator booked an adjustment. The row has an owner, an amount, a day, a reason and an author, but no campaign.
     /// A new reader also gets the earlier adjustments.
@@ -10300,7 +10300,8 @@ pub mod feed_service_client {
     ///
     /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. Each shard numbers its rows
     /// with positions, and keeps them until all readers have acknowledged them. Billing never waits for a reader. If a
-    /// shard's backlog reaches its limit, the oldest rows are dropped, and the reader gets a GAP row in their place.
+    /// shard's backlog reaches its limit, the oldest rows move to the nodes' disks, where they stay for up to seven days. A
+    /// reader gets a GAP row in place of rows that no replica has.
     #[derive(Debug, Clone)]
     pub struct FeedServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -10452,8 +10453,8 @@ pub mod feed_service_client {
                 .insert(GrpcMethod::new("andante.v1.FeedService", "GetFeedStatus"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Sets the limit of each shard's backlog. A limit below the current backlog drops no row by itself, but new rows then
-        /// replace old ones. The call needs the role `operator`.
+        /// Sets the limit of each shard's backlog in memory. Under a lower limit, old rows move to the disk as new ones
+        /// arrive. The call needs the role `operator`.
         ///
         /// Safe to repeat.
         pub async fn set_feed_limit(
@@ -10667,8 +10668,8 @@ pub mod feed_service_server {
             tonic::Response<super::GetFeedStatusResponse>,
             tonic::Status,
         >;
-        /// Sets the limit of each shard's backlog. A limit below the current backlog drops no row by itself, but new rows then
-        /// replace old ones. The call needs the role `operator`.
+        /// Sets the limit of each shard's backlog in memory. Under a lower limit, old rows move to the disk as new ones
+        /// arrive. The call needs the role `operator`.
         ///
         /// Safe to repeat.
         async fn set_feed_limit(
@@ -10747,7 +10748,8 @@ pub mod feed_service_server {
     ///
     /// The feed has a row for every billing, reversal, unfunded play and change of a campaign. Each shard numbers its rows
     /// with positions, and keeps them until all readers have acknowledged them. Billing never waits for a reader. If a
-    /// shard's backlog reaches its limit, the oldest rows are dropped, and the reader gets a GAP row in their place.
+    /// shard's backlog reaches its limit, the oldest rows move to the nodes' disks, where they stay for up to seven days. A
+    /// reader gets a GAP row in place of rows that no replica has.
     #[derive(Debug)]
     pub struct FeedServiceServer<T> {
         inner: Arc<T>,

@@ -300,11 +300,15 @@ metrics! {
     feed_lag: GaugeBy<String> = "feed_lag", "seconds",
         "Age of the oldest row that a reader of the feed has not acknowledged, in the shards that this node leads";
     feed_dropped: GaugeBy<String> = "feed_dropped", "rows",
-        "Rows that were dropped before a reader had acknowledged them, in the shards that this node leads";
+        "Rows that a reader has not acknowledged and that no replica has, in the shards that this node leads";
     pub feed_backlog: Gauge = "feed_backlog", "bytes",
         "Size of the largest backlog of the feed among the shards that this node leads";
     pub feed_limit: Gauge = "feed_limit", "bytes",
-        "Limit of that backlog, beyond which its oldest rows are dropped";
+        "Limit of that backlog, beyond which its oldest rows move to the disk";
+    pub feed_disk: Gauge = "feed_disk", "bytes",
+        "Size of the rows of the feed that wait on this node's disk";
+    pub feed_disk_limit: Gauge = "feed_disk_limit", "bytes",
+        "Limit of that size, beyond which the node deletes the oldest rows";
     pub decisions_dropped: Counter = "decisions", "dropped",
         "Records of the decision log that were dropped, because a reader was too slow or had gone";
 }

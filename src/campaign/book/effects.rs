@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use andante_machine::Chunk;
+
 use crate::{
     book::{Book, plays::Change},
     proto::{Counters, Spec},
@@ -18,6 +20,8 @@ pub struct Effects {
     pub reported: Vec<Reported>,
     /// The plays that were counted for their tracks.
     pub played: Vec<Played>,
+    /// The rows that left the feed's full backlog before every reader had acknowledged them.
+    pub dropped_rows: Vec<Chunk>,
 }
 
 /// An outcome that was counted for its track.
@@ -146,6 +150,7 @@ impl Effects {
         self.outcomes.clear();
         self.reported.clear();
         self.played.clear();
+        self.dropped_rows.clear();
     }
 }
 

@@ -1,20 +1,25 @@
 //! The shard's feed: rows with consecutive positions, kept until all readers have acknowledged them.
 //!
 //! The latest rows are part of the shard's meta record, and older ones are in the archive. Without readers no row is
-//! kept. Beyond the limit the oldest rows are dropped, so a reader never holds up billing. `rows` makes the rows,
-//! `readers` applies the commands of readers, and `page` reads.
+//! kept. Beyond the limit the oldest rows are dropped, so a reader never holds up billing. The host keeps those rows on
+//! disk, outside the book's state. `rows` makes the rows, `readers` applies the commands of readers, `page` reads, and
+//! `overflow` describes the dropped rows.
 
+mod overflow;
 mod page;
 mod readers;
 mod rows;
 
-use std::{iter, mem};
+use std::{iter, mem, ops::Range, sync::Arc};
 
-use andante_machine::mutant;
+use andante_machine::{Chunk, mutant};
 use prost::Message as _;
 
-pub use self::page::{Backlog, FeedPage};
 pub(super) use self::rows::TokenRow;
+pub use self::{
+    overflow::feed_rows_in,
+    page::{Backlog, FeedPage},
+};
 use crate::{
     book::{
         Book,
@@ -74,7 +79,7 @@ impl Feed {
         self.state.next_position - self.state.latest_rows
     }
 
-    fn append(&mut self, row: &FeedRow, archive: &mut Archive) {
+    fn append(&mut self, row: &FeedRow, archive: &mut Archive, dropped: &mut Vec<Chunk>) {
         self.state.latest.push(ROW_TAG);
         row.encode_length_delimited(&mut self.state.latest).expect("a vector grows");
         self.state.latest_rows += 1;
@@ -84,7 +89,13 @@ impl Feed {
             let allowed_bytes =
                 self.limit_bytes().max(self.archived_bytes.saturating_sub(self.state.latest.len() as u64));
             self.archive_latest(archive);
-            while self.archived_bytes > allowed_bytes && self.drop_oldest(u64::MAX, archive) {}
+            while self.archived_bytes > allowed_bytes
+                && let Some((positions, rows)) = self.drop_oldest(u64::MAX, archive)
+            {
+                let oldest = encoded_rows(&rows).next().expect(CHECKED);
+                let made_ms = FeedRow::decode(oldest).expect(CHECKED).at_ms;
+                dropped.push(Chunk { positions, made_ms, dropped_ms: row.at_ms, rows });
+            }
         }
     }
 
@@ -102,26 +113,26 @@ impl Feed {
         let positions = self.state.readers.iter().map(|reader| reader.position);
         let needed = if mutant!(FeedDropsUnread) { positions.max() } else { positions.min() };
         let needed = needed.unwrap_or(self.state.next_position);
-        while self.drop_oldest(needed, archive) {}
+        while self.drop_oldest(needed, archive).is_some() {}
         if needed == self.state.next_position {
             mem::take(&mut self.state.latest);
             self.state.latest_rows = 0;
         }
     }
 
-    /// Drops the oldest record of the archive if all its rows are before this position. Returns whether it did.
-    fn drop_oldest(&mut self, before: u64, archive: &mut Archive) -> bool {
-        let Some((first, bytes)) = chunks(archive, 0).next() else { return false };
+    /// Drops the oldest record of the archive if all its rows are before this position, and returns it.
+    fn drop_oldest(&mut self, before: u64, archive: &mut Archive) -> Option<(Range<u64>, Arc<[u8]>)> {
+        let (first, bytes) = chunks(archive, 0).next()?;
         let end = first + encoded_rows(bytes).count() as u64;
         if end > before {
-            return false;
+            return None;
         }
         self.archived_bytes -= bytes.len() as u64;
-        archive.take(Key::Feed(first));
+        let rows = archive.take(Key::Feed(first)).expect("the record was just listed");
         for reader in &mut self.state.readers {
             reader.dropped_rows += end.saturating_sub(reader.position.max(first));
         }
-        true
+        Some((first..end, rows))
     }
 }
 

@@ -113,7 +113,7 @@ pub(crate) use self::silences::ClosedTokens;
 pub use backup::{ShardBackup, is_final_ledger};
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
-pub use feed::{Backlog, FeedPage};
+pub use feed::{Backlog, FeedPage, feed_rows_in};
 pub use histories::StoredHistory;
 pub use hold_back::{HeldBack, Loss, RecoveredBook};
 pub use journal::Journal;

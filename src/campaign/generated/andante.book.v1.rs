@@ -2033,7 +2033,7 @@ pub struct FeedReader {
     /// The opening rows from this position on belong to later readers.
     #[prost(uint64, tag = "6")]
     pub opening_until: u64,
-    /// The number of rows that were dropped before it had acknowledged them.
+    /// The number of rows that left the backlog before it had acknowledged them. The nodes may have them on disk.
     #[prost(uint64, tag = "7")]
     pub dropped_rows: u64,
     /// The batch that it has reserved.

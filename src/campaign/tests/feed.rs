@@ -247,3 +247,52 @@ fn a_forced_recovery_moves_uncommitted_rows_behind_its_gap_unless_they_are_ackno
         assert_eq!(stage.book.feed_page("r", gap, 1).unwrap().first, gap + (1 << 40));
     }
 }
+
+#[test]
+fn the_dropped_rows_and_the_backlog_together_are_the_whole_feed() {
+    let mut stage = Stage::new(0);
+    stage.feed("", Action::LimitBytes(FEED_LIMIT_MIN_BYTES));
+    stage.feed("r", Action::Create(false));
+    let mut dropped = Vec::new();
+    for _ in 0..5 {
+        stage.bill(100);
+        dropped.extend(stage.book.feed_overflow().dropped);
+    }
+    stage.feed("r", Action::Acknowledge(7));
+    let first = stage.book.backlog().first_position;
+    assert_eq!(stage.book.feed_overflow().needed, 7..first);
+
+    let mut page = stage.book.feed_page("r", 0, 1).unwrap();
+    page.fill_with(&dropped);
+    let mut rows = Vec::new();
+    page.for_each_row(|_, row| rows.push(row.clone()));
+    rows.extend(stage.read("r").0);
+    assert!(rows.iter().map(|row| row.settled_micros / PRICE_MICROS).eq(8..=500));
+
+    stage.feed("r", Action::Delete(true));
+    assert_eq!(stage.book.feed_overflow().needed, 500..500);
+}
+
+#[test]
+fn every_position_in_the_gap_of_a_recovery_is_void_unless_its_row_had_left_the_backlog() {
+    for uncommitted_feed_rows in [0, 30, 500] {
+        let mut stage = Stage::new(0);
+        assert_eq!(stage.book.void_feed_positions(), []);
+        stage.feed("", Action::LimitBytes(FEED_LIMIT_MIN_BYTES));
+        stage.feed("r", Action::Create(false));
+        stage.bill(500);
+        let first = stage.book.backlog().first_position;
+        let loss = Loss {
+            is_complete: false,
+            served_longer: false,
+            overdue_before_ms: 0,
+            lost_ms: None,
+            uncommitted_feed_rows,
+        };
+        let book = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
+        let void = book.void_feed_positions();
+        let is_void = |position: u64| void.iter().any(|range| range.contains(&position));
+        assert!(!is_void(0) && !is_void(first - 1), "{void:?}");
+        assert!([first, 500, 1 << 39, first + (1 << 40)].into_iter().all(is_void), "{void:?}");
+    }
+}

@@ -7,16 +7,20 @@ use std::sync::Arc;
 use andante_api::v1;
 use andante_base::surface_list;
 use andante_campaign::{
-    book::Backlog,
+    book::{Backlog, feed_rows_in},
     proto::{self, FeedCommand, Refusal},
 };
-use andante_cluster::{NodeId, ShardId, host::ProposeError};
+use andante_cluster::{
+    NodeId, ShardId,
+    host::{OverflowPart, ProposeError},
+};
 use andante_macros::boxed;
 use andante_router::{
     decision_log::DecisionLog,
     peer::v1::{FeedPart, ReadCampaignsResponse, ReadFeed, TakeDecisions},
     topology::Topology,
 };
+use futures::FutureExt as _;
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -73,21 +77,30 @@ impl Feed {
     /// Reads a part of a shard's feed, as of a moment after the call began.
     #[boxed]
     pub async fn feed(&self, query: &ReadFeed, deadline: Instant) -> Result<FeedShard, ReadError> {
-        let shard = ShardId(query.shard);
-        let read = Read::Feed(query.clone());
-        let remote = |response: ReadCampaignsResponse| FeedShard::from_wire(response.feed?);
-        let part = Box::pin(self.shards.read_one(shard, &read, deadline, || self.feed_here(query), remote)).await?;
-        part.ok_or_else(|| unavailable(format!("shard {shard} was moved during the read")))
+        let here = Box::pin(self.feed_here(query, deadline).map(Some));
+        let remote = |response: ReadCampaignsResponse| FeedShard::from_wire(response.feed?).map(Ok);
+        let part = self.shards.read_part(query.shard, Read::Feed(query.clone()), here, remote, deadline);
+        part.await?.map_err(|why| unavailable(format!("shard {}: {why}", query.shard)))
     }
 
-    /// A part of the feed from the local replica. It is `None` if that replica has just been removed.
-    pub(super) fn feed_here(&self, query: &ReadFeed) -> Option<FeedShard> {
-        let shard = self.topology.shards.get(ShardId(query.shard))?;
-        let now_ms = self.topology.clock.now_ms();
-        let (backlog, page) = {
+    /// A part of the feed from the local replica, which the caller has confirmed. The error says why the next rows cannot
+    /// be read now.
+    pub(super) async fn feed_here(&self, query: &ReadFeed, deadline: Instant) -> Result<FeedShard, String> {
+        let shard = self.topology.shards.get(ShardId(query.shard)).ok_or("there is no such shard")?;
+        let (backlog, mut page) = {
             let book = shard.book();
             (book.backlog(), book.feed_page(&query.reader, query.position, PART_BYTES))
         };
+        if let Some(page) = &mut page
+            && page.from < backlog.first_position
+        {
+            let dropped = page.from..backlog.first_position;
+            match self.topology.host.read_overflow(shard.id, dropped, PART_BYTES, deadline).await? {
+                OverflowPart::Chunks(chunks) => page.fill_with(&chunks),
+                OverflowPart::LostUntil(position) => page.lose_until(position),
+            }
+        }
+        let now_ms = self.topology.clock.now_ms();
         let next_position = backlog.next_position;
         let read = page.zip(<[u8; 32]>::try_from(&query.listener_key[..]).ok()).map(|(page, listener_key)| {
             let cursor =
@@ -102,9 +115,42 @@ impl Feed {
             (place, rows::encode(shard, &page, &surfaces, &listener_key, now_ms))
         });
         let (place, rows) = read.unzip();
-        let status = status(query.shard, backlog, now_ms);
-        let part = FeedShard { status, place, rows: rows.unwrap_or_default(), next_position };
-        self.topology.host.has_replica(shard.id).then_some(part)
+        let status = self.status_here(shard.id, backlog);
+        Ok(FeedShard { status, place, rows: rows.unwrap_or_default(), next_position })
+    }
+
+    /// The readers and the backlog of a local replica. A reader's lag includes its rows on disk.
+    pub fn status_here(&self, shard: ShardId, backlog: Backlog) -> v1::GetFeedStatusResponse {
+        let host = &self.topology.host;
+        let now_ms = self.topology.clock.now_ms();
+        let mut readers = Vec::new();
+        for (reader, mut lag_rows, mut oldest_ms) in backlog.readers {
+            let position = reader.position;
+            let mut dropped_rows = 0;
+            if position < backlog.first_position {
+                dropped_rows = host.lost_overflow(shard, position).iter().map(feed_rows_in).sum();
+                lag_rows += feed_rows_in(&(position..backlog.first_position)).saturating_sub(dropped_rows);
+                oldest_ms = host.overflow_made_ms(shard, position).or(oldest_ms);
+            }
+            readers.push(v1::FeedReader {
+                all_outcomes: reader.all_outcomes,
+                exported: reader.exported,
+                omits_listeners: reader.omits_listeners,
+                created_ms: reader.created_ms,
+                lag_rows,
+                lag_ms: oldest_ms.map_or(0, |oldest_ms| now_ms.saturating_sub(oldest_ms)),
+                dropped_rows,
+                id: reader_id(reader.id),
+                cursors: vec![v1::FeedCursor { shard: shard.0, position, reader_id: reader_id(reader.id) }],
+                name: reader.name,
+            });
+        }
+        v1::GetFeedStatusResponse {
+            readers,
+            backlog_bytes: backlog.bytes,
+            limit_bytes: backlog.limit_bytes,
+            currency: String::new(),
+        }
     }
 
     /// Applies a command to a shard's feed. Every such command can be repeated, so it is sent until its result is
@@ -161,26 +207,5 @@ impl Feed {
         }
         let response = self.topology.links.read(node, Read::Decisions(take.clone()).to_wire(), deadline).await.ok()?;
         v1::WatchDecisionsResponse::decode(&response.decisions?[..]).ok()
-    }
-}
-
-fn status(shard: u32, backlog: Backlog, now_ms: u64) -> v1::GetFeedStatusResponse {
-    let reader = |(reader, lag_rows, oldest_ms): (proto::FeedReader, u64, Option<u64>)| v1::FeedReader {
-        all_outcomes: reader.all_outcomes,
-        exported: reader.exported,
-        omits_listeners: reader.omits_listeners,
-        created_ms: reader.created_ms,
-        lag_rows,
-        lag_ms: oldest_ms.map_or(0, |oldest_ms| now_ms.saturating_sub(oldest_ms)),
-        dropped_rows: reader.dropped_rows,
-        id: reader_id(reader.id),
-        cursors: vec![v1::FeedCursor { shard, position: reader.position, reader_id: reader_id(reader.id) }],
-        name: reader.name,
-    };
-    v1::GetFeedStatusResponse {
-        readers: backlog.readers.into_iter().map(reader).collect(),
-        backlog_bytes: backlog.bytes,
-        limit_bytes: backlog.limit_bytes,
-        currency: String::new(),
     }
 }

@@ -85,7 +85,10 @@ impl Management {
                 Vec::new()
             }
             Read::Feed(feed) => {
-                response.feed = self.feed.feed_here(feed).map(super::FeedShard::into_wire);
+                match Box::pin(self.feed.feed_here(feed, deadline)).await {
+                    Ok(part) => response.feed = Some(part.into_wire()),
+                    Err(why) => response.silent.push(self.topology.unanswered(ShardId(feed.shard), why)),
+                }
                 Vec::new()
             }
             Read::Register(tracks) => {

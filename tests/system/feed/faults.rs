@@ -82,44 +82,34 @@ fn leave_a_reserved_batch(plays: &Plays) -> String {
     reserved(plays).name
 }
 
-/// Bills until the backlog has dropped all the rows that the exporter has not acknowledged yet, and some more.
-fn overflow(plays: &Plays) -> u64 {
-    let reader = plays.reader("parquet");
-    let mut billed = 0;
-    while plays.reader("parquet").dropped_rows <= reader.dropped_rows + reader.lag_rows {
-        billed += plays.bill(100).len() as u64;
-    }
-    billed
-}
-
 #[test]
 fn a_reserved_batch_is_finished_by_the_next_exporter_even_after_its_rows_were_dropped() {
     let test = "a_reserved_batch_is_finished_by_the_next_exporter_even_after_its_rows_were_dropped";
     let Some(duckdb) = DuckDb::install(test) else { return };
-    let plays = Plays::start(1, 1);
-    let bill = || plays.bill(2 * CAMPAIGNS).len() as u64;
+    let mut plays = Plays::start(1, 1);
+    let bill = |plays: &Plays| plays.bill(2 * CAMPAIGNS).len() as u64;
     // Returns the events about files and gaps.
-    let export = |code| {
+    let export = |plays: &Plays, code| {
         let (printed, _) = plays.exits(code, "feed run export --once --json");
         let events = printed.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
         events.filter(|event| event["event"] == "wrote" || event["event"] == "gap").collect::<Vec<_>>()
     };
-    let mut billed = bill();
-    export(0);
+    let mut billed = bill(&plays);
+    export(&plays, 0);
 
     // The next exporter keeps the bounds and the name, although there are more rows now.
-    let in_batch = bill();
+    let in_batch = bill(&plays);
     let path = leave_a_reserved_batch(&plays);
-    billed += in_batch + bill();
-    let events = export(0);
+    billed += in_batch + bill(&plays);
+    let events = export(&plays, 0);
     assert_eq!((events.len(), &events[0]["path"], &events[0]["rows"]), (2, &json!(path), &json!(in_batch)));
 
     // The rows of a reserved batch are dropped. Its file gets a gap that ends with the batch.
     plays.exits(0, "feed limit 16KiB");
-    let in_batch = bill();
+    let in_batch = bill(&plays);
     let path = leave_a_reserved_batch(&plays);
-    billed += in_batch + overflow(&plays);
-    let events = export(9);
+    billed += in_batch + plays.lose_rows();
+    let events = export(&plays, 9);
     let length = |gap: &Value| Some(gap["until_position"].as_u64()? - gap["position"].as_u64()?);
     assert_eq!((&events[0]["path"], length(&events[1])), (&json!(path), Some(in_batch)), "{events:?}");
     let lost: u64 = events.iter().filter_map(length).sum();
@@ -127,7 +117,7 @@ fn a_reserved_batch_is_finished_by_the_next_exporter_even_after_its_rows_were_dr
 
     // An exporter has stored the file but not acknowledged it, and then its rows are dropped. The file stays, and its
     // rows are no gap.
-    let in_batch = bill();
+    let in_batch = bill(&plays);
     let path = leave_a_reserved_batch(&plays);
     let file = plays.path("export").join(&path);
     let content = plays.path("rows.parquet");
@@ -137,13 +127,13 @@ fn a_reserved_batch_is_finished_by_the_next_exporter_even_after_its_rows_were_dr
         &format!("COPY (SELECT 0::BIGINT AS shard, {from}::BIGINT AS position) TO 'rows.parquet'; SELECT 1"),
     );
     fs::create_dir_all(file.parent().expect("a folder")).and_then(|()| fs::copy(&content, &file)).expect("copies");
-    overflow(&plays);
-    let first_gap = export(9).iter().find_map(|event| event["position"].as_u64());
+    plays.lose_rows();
+    let first_gap = export(&plays, 9).iter().find_map(|event| event["position"].as_u64());
     assert_eq!((first_gap, plays.reader("parquet").lag_rows), (Some(from + in_batch), 0));
     assert_eq!(fs::read(&file).expect("reads"), fs::read(&content).expect("reads"));
 
     // The batch of another program is never written or acknowledged.
-    bill();
+    bill(&plays);
     assert_eq!(reserved(&plays).name, "probe");
     plays.fails(4, "feed run export --once", "another program has reserved the batch");
 }

@@ -24,7 +24,7 @@ use self::{
     fence::Fence,
     form::{await_membership, form},
     identity::{DataDir, format_of},
-    stores::{OpenStores, Restored, boot, open_stores, restore_records},
+    stores::{OpenStores, Restored, boot, open_overflow, open_stores, restore_records},
 };
 use super::{
     Host,
@@ -42,6 +42,7 @@ use super::{
     meter::Meter,
     open::Pristine,
     operations::follow_throttle,
+    overflow::keep_overflow,
     reconcile::reconcile,
     replicas::follow_directory,
     shared::Shared,
@@ -117,7 +118,11 @@ impl Host {
         let (mut stores, restored) =
             restore(&env, &data, &identity, &factory, directory_machine, &directory, &fatal).await?;
         let marks = stores.found.remove(&GroupId::MARKS).unwrap_or_default();
-        let flusher = Flusher::new(stores.state.clone(), env.blocking.clone(), fatal.clone());
+        let disk = DiskGuard::new(config.min_free_bytes);
+        let continued =
+            restored.iter().filter(|replica| !replica.log.is_pristine()).map(|replica| replica.group).collect();
+        let overflow = open_overflow(&env, &data, continued, disk.reserve_bytes()).await?;
+        let flusher = Flusher::new(stores.state.clone(), overflow, env.blocking.clone(), fatal.clone());
         let running = vec![tasks.vital("flush_records", flusher.clone().run())];
         let shared = Arc::new(Shared {
             node_id: identity.node_id,
@@ -148,7 +153,8 @@ impl Host {
             leaders: Arc::new(LeaderTable::new(identity.node_id, identity.shard_count)),
             meter: Meter::default(),
             sizes,
-            disk: DiskGuard::new(config.min_free_bytes),
+            lost_rows: Mutex::default(),
+            disk,
             vitals: VitalsTable::default(),
             balancer_waits: Mutex::default(),
             answerer: OnceLock::new(),
@@ -264,6 +270,7 @@ impl Host {
         self.running.push(tasks.advisory("auto_balance", shared.clone(), auto_balance));
         self.running.push(tasks.vital("snapshot_throttle", follow_throttle(shared.clone())));
         self.running.push(tasks.advisory("shard_load", shared.clone(), measure));
+        self.running.push(tasks.advisory("keep_overflow", shared.clone(), keep_overflow));
         self.running.push(tasks.vital("deferred_snapshots", build_deferred_snapshots(shared)));
         Ok(())
     }

@@ -1,6 +1,11 @@
 //! Opens the stores of a data directory and restores the machines.
 
-use std::{collections::BTreeMap, io, iter, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io, iter,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -26,7 +31,7 @@ use crate::{
         machine::GroupStores,
         recovery,
     },
-    storage::{LogStore, RecoveredGroup, SnapshotStore, StateStore},
+    storage::{LogStore, RecoveredGroup, SnapshotStore, StateStore, overflow::OverflowStore},
 };
 
 /// The node that forms a cluster; later ones get their ids from the directory.
@@ -35,6 +40,7 @@ const FIRST_NODE: NodeId = 1;
 pub(crate) const LOG_DIR: &str = "log";
 pub(crate) const STATE_DIR: &str = "state";
 pub(crate) const SNAPSHOT_DIR: &str = "snapshots";
+pub(crate) const OVERFLOW_DIR: &str = "overflow";
 
 /// Locks the data directory and counts this start, durably, before anything else happens. A new node that is to join a
 /// cluster has no id yet.
@@ -66,7 +72,7 @@ pub(super) fn boot(config: &HostConfig, random_id: [u8; 16]) -> Result<(DataDir,
         identity.format_version = identity.format_version.max(format_of(level));
     }
     if identity.gives_up_data {
-        for part in [LOG_DIR, STATE_DIR, SNAPSHOT_DIR] {
+        for part in [LOG_DIR, STATE_DIR, SNAPSHOT_DIR, OVERFLOW_DIR] {
             data.quarantine(part, identity.boot_id).map_err(failed("quarantine"))?;
         }
         identity.gives_up_data = false;
@@ -233,6 +239,23 @@ impl Restored {
         let gate = self.log.gate().clone();
         (stores.flusher.add(self.group, self.machine, self.applied, gate), self.log)
     }
+}
+
+/// Opens the store of dropped rows, and removes those of all groups but the `kept` ones.
+pub(super) async fn open_overflow(
+    env: &Env,
+    data: &DataDir,
+    kept: BTreeSet<GroupId>,
+    reserve_bytes: u64,
+) -> Result<Arc<OverflowStore>, StartError> {
+    let stores = env.stores.clone();
+    let dir = data.part(OVERFLOW_DIR);
+    let opened = env.blocking.call(move || {
+        let store = OverflowStore::open(stores.open_overflow(&dir)?, reserve_bytes)?;
+        store.remove_groups(|group| !kept.contains(&group));
+        Ok(Arc::new(store))
+    });
+    opened.await.unwrap_or_else(|| Err(io::Error::other("a thread panicked"))).map_err(failed("overflow"))
 }
 
 /// Opens the stores. Waits for a previous host of this process, which has unlocked the data directory but whose last

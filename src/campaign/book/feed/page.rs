@@ -1,5 +1,6 @@
 //! Reads the feed.
 
+use andante_machine::Chunk;
 use prost::Message as _;
 
 use crate::{
@@ -14,8 +15,10 @@ use crate::{
 /// The state of a shard's feed.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Backlog {
-    /// Each reader, with the number of rows that wait for it and the time of the oldest one.
+    /// Each reader, with the number of rows that wait for it in the book and the time of the oldest one.
     pub readers: Vec<(FeedReader, u64, Option<u64>)>,
+    /// The position of the oldest row that is kept. Readers get earlier rows from the disk.
+    pub first_position: u64,
     /// The position of the next row.
     pub next_position: u64,
     /// The size of the rows that are kept.
@@ -31,7 +34,7 @@ pub struct FeedPage {
     pub reader: FeedReader,
     /// The position at which the page begins.
     pub from: u64,
-    /// The position of its first row. If that is after `from`, the rows in between are lost.
+    /// The position of its first row. If that is after `from`, the rows in between are not in the book.
     pub first: u64,
     /// The position after its last row.
     pub until: u64,
@@ -42,6 +45,31 @@ pub struct FeedPage {
 }
 
 impl FeedPage {
+    /// Replaces the rows by consecutive chunks that the book has dropped. The first chunk has the position `from`.
+    pub fn fill_with(&mut self, chunks: &[Chunk]) {
+        assert!(chunks[0].positions.contains(&self.from));
+        self.first = self.from;
+        self.rows_from = chunks[0].positions.start;
+        self.until = self.rows_from;
+        self.rows.clear();
+        for chunk in chunks {
+            assert_eq!(chunk.positions.start, self.until);
+            self.rows.extend_from_slice(&chunk.rows);
+            self.until = chunk.positions.end;
+        }
+    }
+
+    /// Makes the page begin with a gap that ends at this position. It keeps its rows only if they begin there.
+    pub fn lose_until(&mut self, position: u64) {
+        assert!(self.from < position && position <= self.first);
+        if position < self.first {
+            self.first = position;
+            self.rows_from = position;
+            self.until = position;
+            self.rows.clear();
+        }
+    }
+
     /// Visits the rows that are meant for the reader, each with its position. All rows are decoded into one value,
     /// which saves allocating their texts.
     pub fn for_each_row(&self, mut visit: impl FnMut(u64, &FeedRow)) {
@@ -77,6 +105,7 @@ impl Book {
         };
         Backlog {
             readers: state.readers.iter().map(lag).collect(),
+            first_position: self.first_feed_position(),
             next_position: state.next_position,
             bytes: self.feed.archived_bytes + state.latest.len() as u64,
             limit_bytes: self.feed.limit_bytes(),

@@ -34,7 +34,7 @@ pub(in crate::book) struct TokenRow<'a> {
 
 impl Book {
     fn append_to_feed(&mut self, row: &FeedRow) {
-        self.feed.append(row, &mut self.archive);
+        self.feed.append(row, &mut self.archive, &mut self.effects.dropped_rows);
         self.changes.meta = true;
     }
 

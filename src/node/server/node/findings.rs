@@ -27,7 +27,7 @@ impl OwnFindings {
         let mut findings = access.findings(clock.agreed_ms());
         findings.extend(management.findings());
         findings.extend(caps::finding(topology));
-        findings.extend(self.feed.sample(topology));
+        findings.extend(self.feed.sample(topology, &management.feed));
         findings.extend(self.symptoms.sample(metrics, node));
         findings.extend(full_tables.lock().iter().cloned());
         for (task, cause) in host.tasks().restarting() {

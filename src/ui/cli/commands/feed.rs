@@ -76,7 +76,7 @@ enum Command {
     /// Delete a reader, together with the rows that it has not acknowledged.
     #[command(after_help = readers::DELETE_HELP)]
     Delete(readers::Delete),
-    /// Set how large each shard's backlog may grow before its oldest rows are dropped.
+    /// Set how large each shard's backlog may grow in memory before its oldest rows move to the disk.
     ///
     /// Every replica keeps its shard's backlog in memory. The limit is 64 MiB until it is set.
     #[command(after_help = readers::LIMIT_HELP)]

@@ -79,7 +79,8 @@ fn describe(status: &GetFeedStatusResponse) -> String {
         ]);
     }
     align_right(&mut table, 3..6);
-    format!("{table}\nThe largest backlog of a shard is {}, and the limit is {limit}.", size(status.backlog_bytes))
+    let largest = size(status.backlog_bytes);
+    format!("{table}\nThe largest backlog of a shard is {largest}, and the limit is {limit}. Older rows wait on disk.")
 }
 
 pub(super) async fn delete(Delete { reader: name, yes, common }: Delete) -> anyhow::Result<()> {
