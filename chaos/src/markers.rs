@@ -69,6 +69,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("reversed-before-billing", "a token was reversed before it had billed"),
     ("feed-opening-row-read", "a new reader got a row with a campaign's earlier spend"),
     ("feed-gap-told", "a reader was told that rows were lost"),
+    ("feed-row-read-after-backlog", "a reader got a row that had left the backlog"),
     ("feed-row-read-again", "a reader lost its cursors and read a row again"),
     ("feed-reconciled-without-gap", "a reader got all rows of a shard, and they added up to its ledgers"),
     ("budget-cut-refused", "a budget below what is billed and reserved was refused"),

@@ -1,6 +1,6 @@
 //! The feed tells each reader everything that happened to money, once and in order, or else that there is a gap. The
-//! rows add up to every ledger, and all readers get the same row at the same position. Rows are lost only from a full
-//! backlog.
+//! rows add up to every ledger, and all readers get the same row at the same position. Rows are lost only if they have
+//! left a full backlog, and only in a run that can destroy the files of every replica that has them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use andante_cluster::ShardId;
 
 use super::{Found, Oracle, bills, money, windows::Windows};
 use crate::{
-    events::{Applied, ClientEvent, TokenId},
+    events::{Applied, ClientEvent, NodeEvent, TokenId},
     markers::Markers,
     plan::Plan,
     workloads::feed::READERS,
@@ -47,6 +47,8 @@ struct ShardFeed {
     owed_until: u64,
     /// The next position when the backlog was last full. No later row may be lost.
     full_until: u64,
+    /// The rows before this position have left the backlog.
+    first_position: u64,
     events: BTreeMap<(Kind, TokenId), Event>,
     /// The log index and the position at which each reader was created.
     created: BTreeMap<String, (u64, u64)>,
@@ -129,13 +131,35 @@ pub(super) struct Feed {
     received: BTreeMap<(ShardId, &'static str), Received>,
     /// Applied commands may then be lost, so only the rows themselves are checked.
     is_majority_lost: bool,
+    /// Whether the run can destroy the last copy of a row on disk.
+    may_lose_files: bool,
+}
+
+/// Whether a plan can destroy the last copy of a row on disk, even if no node loses its data.
+fn may_lose_files(plan: &Plan) -> bool {
+    // A full disk removes its files, and a wrong clock can let them expire.
+    let removes_files = plan.schedule.iter().any(|it| ["disk-full", "clock-wrong-at-start"].contains(&&*it.fault));
+    // A move does not wait for a node that is unreachable.
+    let can_move_shards = plan.load.operations || plan.nodes > 3;
+    let may_leave_files_behind = can_move_shards && !plan.schedule.is_empty();
+    // Replicas do not share their rows before the upgrade is finished.
+    removes_files || may_leave_files_behind || plan.upgrade.is_some()
 }
 
 impl Feed {
     pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
         let (windows, shards, received) = Default::default();
         let has_readers = plan.load.feed_limit_bytes > 0;
-        Self { markers, has_readers, is_finished: false, windows, shards, received, is_majority_lost: false }
+        Self {
+            markers,
+            has_readers,
+            is_finished: false,
+            windows,
+            shards,
+            received,
+            is_majority_lost: false,
+            may_lose_files: may_lose_files(plan),
+        }
     }
 
     fn read(&mut self, id: (ShardId, &'static str), asked: Option<u64>, message: &v1::ReadFeedResponse) -> Found {
@@ -170,6 +194,9 @@ impl Feed {
         if gap.end > self.shards.entry(id.0).or_default().full_until && !self.is_majority_lost {
             return Err(format!("the rows {gap:?} are lost, although the backlog had room for them"));
         }
+        if !self.may_lose_files && !self.is_majority_lost {
+            return Err(format!("the rows {gap:?} are lost, although a replica must have them on disk"));
+        }
         if !gap.is_empty() {
             self.markers.hit("feed-gap-told");
             self.received.entry(id).or_default().gaps.push(gap);
@@ -190,6 +217,9 @@ impl Feed {
         }
         received.positions.insert(row.position);
         received.add_up(row)?;
+        if row.position < shard.first_position {
+            self.markers.hit("feed-row-read-after-backlog");
+        }
         if row.kind() == Kind::Opening {
             self.markers.hit("feed-opening-row-read");
         }
@@ -244,6 +274,7 @@ impl Oracle for Feed {
         let index = applied.index;
         let positions = shard.next_position..backlog.next_position;
         shard.next_position = positions.end;
+        shard.first_position = backlog.first_position;
         if !(positions.is_empty() || self.is_finished && matches!(applied.command.kind, Some(Command::Account(_)))) {
             shard.owed_until = positions.end;
         }
@@ -278,6 +309,11 @@ impl Oracle for Feed {
         let ClientEvent::FeedRead { reader, asked, message } = *event else { return Ok(()) };
         let shard = ShardId(message.cursor.as_ref().map_or(0, |cursor| cursor.shard));
         self.read((shard, reader), asked, message).map_err(|what| format!("{shard}, reader {reader}: {what}"))
+    }
+
+    fn node_event(&mut self, _node: usize, event: &NodeEvent) -> Found {
+        self.may_lose_files |= matches!(event, NodeEvent::DiskLost | NodeEvent::Removed);
+        Ok(())
     }
 
     fn tick(&mut self, world: &World) -> Found {
@@ -331,7 +367,11 @@ mod tests {
 
     /// A reader that has read 10 micros at position 0 gets this message. The backlog was full until position 3.
     fn verdict(positions: Range<u64>, rows: &[v1::FeedRow]) -> Found {
-        let mut oracle = Feed::new(&Plan::draw(1), Arc::default());
+        verdict_if(true, positions, rows)
+    }
+
+    fn verdict_if(may_lose_files: bool, positions: Range<u64>, rows: &[v1::FeedRow]) -> Found {
+        let mut oracle = Feed { may_lose_files, ..Feed::new(&Plan::draw(1), Arc::default()) };
         oracle.shards.entry(ShardId(0)).or_default().full_until = 3;
         let mut read = |positions: Range<u64>, rows: &[v1::FeedRow]| {
             let cursor = Some(v1::FeedCursor { position: positions.end, ..Default::default() });
@@ -354,6 +394,7 @@ mod tests {
         assert!(verdict(1..2, &[opening(1, 5, 40)]).is_err());
         assert!(verdict(3..4, &[opening(3, 5, 15)]).is_err());
         assert!(verdict(1..4, &[gap(1, 4)]).is_err());
+        assert!(verdict_if(false, 1..4, &[gap(1, 3), opening(3, 5, 40)]).is_err());
     }
 
     #[test]
