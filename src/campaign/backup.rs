@@ -4,7 +4,10 @@ use std::{fmt, iter::Sum, ops::Add, str::FromStr};
 
 use prost::Message as _;
 
-use super::{book::CampaignState, proto::CampaignBackup};
+use super::{
+    book::{CampaignState, EntryForm},
+    proto::CampaignBackup,
+};
 
 /// Bytes of a digest.
 pub const DIGEST_BYTES: usize = 16;
@@ -65,13 +68,13 @@ impl FromStr for LedgersDigest {
     }
 }
 
-/// Decodes a campaign of a backup and checks that it can be restored.
+/// Decodes a campaign of a backup without tokens, and checks that it can be restored.
 ///
 /// # Errors
 /// A description of the defect.
 pub fn decode(bytes: &[u8]) -> Result<CampaignBackup, String> {
     let backup = CampaignBackup::decode(bytes).map_err(|error| format!("it can't be decoded: {error}"))?;
-    CampaignState::from_backup(&backup)?;
+    CampaignState::from_backup(&backup, EntryForm::WithoutTokens)?;
     Ok(backup)
 }
 

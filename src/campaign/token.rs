@@ -39,6 +39,7 @@ use std::{
 use constant_time_eq::constant_time_eq;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::id::derive;
 pub use self::id::{IdError, id_in_feed, seal_of};
 pub use crate::book::keys::{TRACK_MASK, campaign_key, track_key};
 use crate::{
@@ -196,20 +197,17 @@ pub enum TokenError {
     #[error("unknown token version")]
     Version,
     /// Minted with a key that is not, or no longer, valid.
-    #[error(
-        "the token's key is unknown. The key has expired or was dropped, or another cluster issued the token, for \
-         example before a restore"
-    )]
+    #[error("the token's key is unknown. The key has expired or was dropped, or another cluster issued the token")]
     Key,
     /// Minted with the key after the newest one known here, or by a later incarnation of the cluster: this node may be
     /// behind the others. Retry.
     #[error("this node does not know the token's key yet")]
     KeyAhead,
     /// Damaged or forged.
-    #[error("the token is damaged, or it was issued by another cluster, for example before a restore")]
+    #[error("the token is damaged, or it was issued by another cluster")]
     Mac,
-    /// Minted before the cluster was restored from a backup.
-    #[error("the token was issued before the cluster was restored from a backup")]
+    /// Minted before the cluster was restored from a backup that lacks its key, or so long before that the key has expired.
+    #[error("the token was issued before the cluster was restored, and its key has expired or was not in the backup")]
     ClusterIncarnation,
 }
 
@@ -234,6 +232,18 @@ pub struct TokenKeys {
     keys: Vec<(u8, [u8; 32])>,
     /// Position of the key that mints.
     current: usize,
+    former: Vec<FormerKeys>,
+}
+
+/// A cluster from which this one was restored. Its keys only verify.
+#[derive(Clone, PartialEq, Eq)]
+pub struct FormerKeys {
+    /// The id of that cluster.
+    pub cluster_id: [u8; 16],
+    /// The incarnation in its tokens.
+    pub incarnation: u32,
+    /// Its keys by id. There are none once its tokens can no longer bill.
+    pub keys: Vec<(u8, [u8; 32])>,
 }
 
 impl TokenKeys {
@@ -254,7 +264,25 @@ impl TokenKeys {
             return Err(TokenKeysError::SameId);
         }
         let current = keys.iter().position(|(id, _)| *id == current).ok_or(TokenKeysError::NoCurrent)?;
-        Ok(Self { cluster_incarnation, keys, current })
+        Ok(Self { cluster_incarnation, keys, current, former: Vec::new() })
+    }
+
+    /// Also accepts the tokens and placement ids of these clusters.
+    pub fn with_former(self, former: Vec<FormerKeys>) -> Self {
+        Self { former, ..self }
+    }
+
+    /// The ids of the clusters from which this one was restored.
+    pub fn former_clusters(&self) -> impl Iterator<Item = &[u8; 16]> {
+        self.former.iter().map(|former| &former.cluster_id)
+    }
+
+    /// The former clusters' keys with this id, each with the incarnation that it has signed for.
+    fn former_keys(&self, key_id: u8) -> impl Iterator<Item = (u32, &[u8; 32])> {
+        self.former.iter().filter_map(move |former| {
+            let (_, key) = former.keys.iter().find(|(id, _)| *id == key_id)?;
+            Some((former.incarnation, key))
+        })
     }
 
     /// The incarnation of the cluster these keys mint for.
@@ -283,7 +311,7 @@ impl TokenKeys {
         if version < 3 {
             return self.sign(token, MAC_BYTES);
         }
-        let derived = self.derive(self.current_key(), &token[POSITION], &token[ORIGIN_BYTES]);
+        let derived = derive(self.current_key(), self.cluster_incarnation, &token[POSITION], &token[ORIGIN_BYTES]);
         token[LISTENER].copy_from_slice(&(fields.listener ^ derived.listener_mask).to_be_bytes());
         token.extend_from_slice(&derived.mac);
         self.sign(token, MAC_BYTES - ID_MAC_BYTES)
@@ -292,7 +320,7 @@ impl TokenKeys {
     /// The content of an authentic token.
     ///
     /// # Errors
-    /// When the bytes are not a token of this cluster and incarnation.
+    /// When the bytes are not a token of this cluster, or of one from which it was restored.
     pub fn open(&self, token: &[u8]) -> Result<TokenFields, TokenError> {
         let version = match (token.first(), token.len()) {
             (Some(&version @ 1), TOKEN_V1_BYTES) | (Some(&version @ (2 | 3)), TOKEN_V2_BYTES) => version,
@@ -303,16 +331,9 @@ impl TokenKeys {
         let mut read = Reader::new(&token[1..]);
         let key_id = read.take(1) as u8;
         let marked = read.take(4) as u32;
-        let incarnation = marked & !HAS_HISTORY;
+        let cluster_incarnation = marked & !HAS_HISTORY;
         let mac_bytes = if version == 3 { MAC_BYTES - ID_MAC_BYTES } else { MAC_BYTES };
-        match (self.verify(key_id, token, mac_bytes), incarnation.cmp(&self.cluster_incarnation)) {
-            (Ok(()) | Err(TokenError::Key | TokenError::KeyAhead), Ordering::Less) => {
-                return Err(TokenError::ClusterIncarnation);
-            }
-            (Err(error), _) => return Err(error),
-            (Ok(()), Ordering::Greater) => return Err(TokenError::KeyAhead),
-            (Ok(()), Ordering::Equal) => {}
-        }
+        let key = self.signer(key_id, cluster_incarnation, token, mac_bytes)?;
         let campaign = read.take(8);
         let incarnation = read.take(4) as u32;
         let number = read.take(4) as u32;
@@ -322,11 +343,31 @@ impl TokenKeys {
             1 => TokenDetails::V1 { surface: read.take(2) as u16, expiry_ms: read.take(6) },
             2 => TokenDetails::V2(Origin::read(&mut read)),
             _ => {
-                listener ^= self.derive(self.key(key_id)?, &token[POSITION], &token[ORIGIN_BYTES]).listener_mask;
+                listener ^= derive(key, cluster_incarnation, &token[POSITION], &token[ORIGIN_BYTES]).listener_mask;
                 TokenDetails::V3(Origin { has_history: marked & HAS_HISTORY != 0, ..Origin::read(&mut read) })
             }
         };
         Ok(TokenFields { campaign, incarnation, number, sequence, listener, details })
+    }
+
+    /// The key that has signed a token with this key id and this incarnation of its cluster.
+    #[inline]
+    fn signer(&self, key_id: u8, incarnation: u32, token: &[u8], mac_bytes: usize) -> Result<&[u8; 32], TokenError> {
+        let own = self.verify(key_id, token, mac_bytes);
+        let age = incarnation.cmp(&self.cluster_incarnation);
+        if own.is_ok() && age == Ordering::Equal {
+            return self.key(key_id);
+        }
+        for (former_incarnation, key) in self.former_keys(key_id) {
+            if former_incarnation == incarnation && is_signed(key, token, mac_bytes) {
+                return Ok(key);
+            }
+        }
+        Err(match (own, age) {
+            (Ok(()) | Err(TokenError::Key | TokenError::KeyAhead), Ordering::Less) => TokenError::ClusterIncarnation,
+            (Err(error), _) => error,
+            (Ok(()), _) => TokenError::KeyAhead,
+        })
     }
 
     /// The key with this id. The error is `Key` or `KeyAhead`.
@@ -357,11 +398,14 @@ impl TokenKeys {
 
     /// Checks that the last `mac_bytes` of `signed` are the MAC of the rest. The error is `Key`, `KeyAhead` or `Mac`.
     pub(crate) fn verify(&self, key_id: u8, signed: &[u8], mac_bytes: usize) -> Result<(), TokenError> {
-        let key = self.key(key_id)?;
-        let (body, mac) = signed.split_at(signed.len() - mac_bytes);
-        let is_authentic = constant_time_eq(&blake3::keyed_hash(key, body).as_bytes()[..mac_bytes], mac);
-        if is_authentic { Ok(()) } else { Err(TokenError::Mac) }
+        if is_signed(self.key(key_id)?, signed, mac_bytes) { Ok(()) } else { Err(TokenError::Mac) }
     }
+}
+
+#[inline]
+fn is_signed(key: &[u8; 32], signed: &[u8], mac_bytes: usize) -> bool {
+    let (body, mac) = signed.split_at(signed.len() - mac_bytes);
+    constant_time_eq(&blake3::keyed_hash(key, body).as_bytes()[..mac_bytes], mac)
 }
 
 /// Never shows a key.

@@ -38,7 +38,9 @@ pub struct Allowance {
     day: Option<Day>,
     /// Shard time of its closing; 0 while it is open.
     pub closed_ms: u64,
-    /// When its tokens stop billing, if a recovery has extended it to hold its money back. Otherwise it is 0.
+    /// A restore or a recovery keeps it open until this time. Otherwise it is 0.
+    pub(super) kept_open_until_ms: u64,
+    /// When its tokens stop billing, if a recovery before feature level 9 has frozen its money. Otherwise it is 0.
     lapses_ms: u64,
     /// Whether that time has come.
     pub(super) has_lapsed: bool,
@@ -144,6 +146,7 @@ impl Allowance {
             issue_until_ms: times.issue_until_ms,
             day: times.day,
             closed_ms: 0,
+            kept_open_until_ms: 0,
             lapses_ms: 0,
             has_lapsed: false,
             settled_count: 0,
@@ -208,6 +211,25 @@ impl Allowance {
         self.issue_until_ms + self.hold_ms
     }
 
+    /// When it is due to close, without any margin.
+    pub(super) fn open_until_ms(&self) -> u64 {
+        self.promised_until_ms().max(self.kept_open_until_ms)
+    }
+
+    /// Lets its tokens bill from its money until this time.
+    pub(super) fn keep_open_until(&mut self, until_ms: u64) {
+        self.kept_open_until_ms = until_ms;
+        // A late window must not begin again at the closing, because statements do not wait for it any more.
+        if until_ms >= self.promised_until_ms() + self.late_window_ms {
+            self.late_window_ms = 0;
+        }
+    }
+
+    /// Whether it only keeps money from being spent, after a recovery before feature level 9 or a restore without tokens.
+    pub(super) fn is_frozen(&self) -> bool {
+        self.lapses_ms > 0 || self.holder == Holder::default()
+    }
+
     /// When it lapses, if that is still to come and is before its end.
     pub(super) fn lapse_due_ms(&self) -> Option<u64> {
         (!self.has_lapsed && (1..self.promised_until_ms()).contains(&self.lapses_ms)).then_some(self.lapses_ms)
@@ -217,7 +239,7 @@ impl Allowance {
     /// money back after a restore or a recovery.
     pub fn bills_until_ms(&self) -> Option<u64> {
         let has_tokens = !self.has_lapsed && self.holder != Holder::default();
-        has_tokens.then(|| self.lapse_due_ms().unwrap_or(self.promised_until_ms()))
+        has_tokens.then(|| self.lapse_due_ms().unwrap_or(self.open_until_ms()))
     }
 
     /// The outstanding tokens that have not been given up after the closing.
@@ -228,7 +250,7 @@ impl Allowance {
     /// Until when it is kept, without margin and retry window. An allowance that closed early is kept at least until
     /// its regular end: a save may come long after the stream that completed it.
     pub(super) fn kept_until_ms(&self) -> u64 {
-        self.lapse_due_ms().unwrap_or(self.promised_until_ms()).max(self.closed_ms)
+        self.lapse_due_ms().unwrap_or(self.open_until_ms()).max(self.closed_ms)
     }
 
     /// The state of a token's money.
@@ -373,6 +395,7 @@ impl Allowance {
             granted_ms: self.granted_ms,
             issue_until_ms: self.issue_until_ms,
             closed_ms: self.closed_ms,
+            kept_open_until_ms: self.kept_open_until_ms,
             lapses_ms: self.lapses_ms,
             has_lapsed: self.has_lapsed,
             settled: self.settled.as_bytes().to_vec(),
@@ -413,6 +436,7 @@ impl Allowance {
             issue_until_ms: record.issue_until_ms,
             day: record.day,
             closed_ms: record.closed_ms,
+            kept_open_until_ms: record.kept_open_until_ms,
             lapses_ms: record.lapses_ms,
             has_lapsed: record.has_lapsed,
             settled_count: settled.count(),
@@ -452,7 +476,7 @@ impl Allowance {
             (!self.is_open() || held != Some(self.n), "an open one has something outstanding"),
             (self.price_micros >= 1 && self.price_micros <= MICROS_MAX, "a price"),
             (self.price_micros.saturating_mul(u64::from(self.n)) <= MICROS_MAX, "not worth more than any budget"),
-            (self.closed_ms <= TIME_MAX_MS, "a sane time of closing"),
+            (self.closed_ms.max(self.kept_open_until_ms) <= TIME_MAX_MS, "a sane time of closing"),
             (self.day.is_none_or(Day::is_valid), "a day that ends near its date"),
             (self.issue_until_ms <= TIME_MAX_MS && self.hold_ms <= HOLD_MAX_MS, "sane times"),
         ] {
@@ -485,8 +509,6 @@ pub(super) struct Times {
 
 /// How many tokens to request: at most half of what is free (a lost process strands no more), except for the last one;
 /// 0 if nothing is free now. `pace_share_tokens` is what pacing plans for one allowance's life.
-///
-/// A recovery relies on this rule to bound what lost replicas may have granted, so it must never grant more.
 pub fn grant_size(free_micros: u64, price_micros: u64, pace_share_tokens: u64) -> u32 {
     let affordable = free_micros.checked_div(price_micros).unwrap_or(0);
     let n = affordable.min(pace_share_tokens.min(affordable / 2).max(1));

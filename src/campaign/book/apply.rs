@@ -66,7 +66,7 @@ impl Book {
         self.effects.clear();
         match &command.kind {
             Some(Kind::Restore(restore)) => self.restore_backup(restore),
-            Some(kind) if self.is_restoring() && !matches!(kind, Kind::Settle(_)) && !mutant!(DeliversTooEarly) => {
+            Some(kind) if self.waits_for_restore(kind) && !mutant!(DeliversTooEarly) => {
                 backup::refuse_while_restoring(kind)
             }
             Some(Kind::Create(create)) => self.create(create, PLAIN),
@@ -173,6 +173,7 @@ impl Book {
             bars: Arc::default(),
             stops: None,
             token_terms: Vec::new(),
+            skipped_from: Vec::new(),
             earliest_day: 0,
             cut_reserves: Vec::new(),
             awaits_late_plays: false,

@@ -55,6 +55,8 @@ pub struct CampaignState {
     pub late_reserve: LateReserve,
     /// Number the next allowance gets, from 1.
     pub next_allowance: u32,
+    /// The first number of each range of allowances that a restore or a recovery has skipped, oldest first.
+    pub(super) skipped_from: Vec<u32>,
     /// Holders must return the unissued tokens of all allowances with a lower number.
     pub recalled_below: u32,
     /// The time of the recall that a budget cut waits for, or 0.
@@ -233,7 +235,12 @@ impl CampaignState {
 
     /// Returns its ledger record. The settings and the pacing state have records of their own.
     pub(super) fn to_record(&self) -> proto::Campaign {
-        proto::Campaign { tracks: self.tracks.clone(), token_terms: self.token_terms.clone(), ..self.common_fields() }
+        proto::Campaign {
+            tracks: self.tracks.clone(),
+            token_terms: self.token_terms.clone(),
+            skipped_from: self.skipped_from.clone(),
+            ..self.common_fields()
+        }
     }
 
     fn common_fields(&self) -> proto::Campaign {
@@ -269,6 +276,7 @@ impl CampaignState {
             late_reserve_micros: self.late_reserve.flight_micros,
             daily_late_reserve_micros: self.late_reserve.day_micros,
             token_terms: Vec::new(),
+            skipped_from: Vec::new(),
             earliest_day: self.earliest_day,
             awaits_late_plays: self.awaits_late_plays,
             journal: None,
@@ -277,5 +285,12 @@ impl CampaignState {
             bars: self.bars.to_vec(),
             stops: self.stops.as_deref().cloned(),
         }
+    }
+}
+
+impl proto::Campaign {
+    /// Whether an allowance was ever granted to it. The next number does not show that, because a restore skips some.
+    pub fn has_had_tokens(&self) -> bool {
+        self.counters.is_some_and(|counters| counters.granted > 0)
     }
 }

@@ -10,6 +10,7 @@ use crate::{
         keys::campaign_key,
         ledger::Totals,
         limits::*,
+        loss::SKIPS_REMEMBERED,
         safe::check_safe,
         tails::Tails,
     },
@@ -34,7 +35,10 @@ impl Book {
             let name = &state.spec.name;
             totals.add(state.money());
             let history = self.check_campaign(state)?;
-            self.check_cut_reserves(state)?;
+            // The reserves count tokens of the tails, which a restore adds after the campaigns.
+            if !self.is_restoring() {
+                self.check_cut_reserves(state)?;
+            }
             self.check_listed(state.key, history.iter().flat_map(History::owners).chain([&*state.spec.owner]))?;
             if self.by_key.get(&state.key) != Some(&at) {
                 return Err(format!("campaign {name}: its key points elsewhere"));
@@ -215,6 +219,7 @@ impl CampaignState {
                 "the closed allowances are within their limit",
             ),
             (self.requests.len() <= REQUESTS_REMEMBERED, "the remembered requests are within their limit"),
+            (self.skipped_from.len() <= SKIPS_REMEMBERED, "the skipped ranges are within their limit"),
             (self.key == campaign_key(&self.spec.name), "the key is the name's hash"),
             (self.next_allowance >= 1 && self.revision >= 1, "allowance numbers and revisions start at 1"),
             (check_safe(&self.spec).is_ok(), "the settings are safe"),

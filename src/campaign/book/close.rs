@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    book::{Book, Due, Effect, limits::*, records::Part},
+    book::{Book, Due, Effect, KEPT_OPEN_MS, limits::*, records::Part},
     proto::{CloseExpired, Reply},
 };
 
@@ -104,7 +104,7 @@ impl Book {
         self.remove_if_deleted(at);
     }
 
-    /// Ends the billing of an allowance that a recovery has extended. Its money stays reserved until it closes.
+    /// Ends the billing of an allowance whose money a recovery before feature level 9 has frozen. Its money stays reserved until it closes.
     fn lapse(&mut self, at: u32, due: Due) {
         let closing = self.change_allowance(at, due.number, |allowance| {
             allowance.has_lapsed = true;
@@ -169,7 +169,11 @@ impl Book {
             .open
             .values()
             .chain(state.closed.values())
-            .filter(|allowance| allowance.granted_ms > now_ms || allowance.closed_ms > now_ms)
+            .filter(|allowance| {
+                allowance.granted_ms > now_ms
+                    || allowance.closed_ms > now_ms
+                    || allowance.kept_open_until_ms > now_ms + KEPT_OPEN_MS
+            })
             .map(|allowance| allowance.number)
             .collect();
         for number in ahead {
@@ -183,6 +187,7 @@ impl Book {
                 allowance.issue_until_ms -= allowance.granted_ms - now_ms;
                 allowance.granted_ms = now_ms;
             }
+            allowance.kept_open_until_ms = allowance.kept_open_until_ms.min(now_ms + KEPT_OPEN_MS);
             if !is_open {
                 allowance.closed_ms = allowance.closed_ms.min(now_ms.max(1));
             }

@@ -34,7 +34,7 @@
 //! | `rights` | Fences the writes of expired reservations, locks pauses, and spares other owners' final ledgers. |
 //! | `expiring` | The bounded map in which deletions and final ledgers expire. |
 //! | `backup` | Exports campaigns for a backup and imports them into another cluster. |
-//! | `hold_back` | Reserves the money that lost replicas may have spent, for a recovery. |
+//! | `loss` | Lets a book continue after a restore or a recovery that may lack its last commands. |
 //! | `records`, `restore` | Write the book as records and read it back. |
 //! | `campaign`, `stored` | The state of one campaign, and its packed form in memory. |
 //! | `effects` | Tells actors and cells what the latest command changed. |
@@ -85,13 +85,13 @@ mod former_tracks;
 pub(crate) mod heard;
 mod histories;
 pub mod history;
-mod hold_back;
 mod journal;
 pub mod key_hash;
 pub(crate) mod keys;
 pub(crate) mod late;
 pub mod ledger;
 pub(crate) mod limits;
+mod loss;
 mod periods;
 pub(crate) mod plan;
 pub mod plays;
@@ -110,14 +110,14 @@ mod token_terms;
 pub mod version;
 
 pub(crate) use self::silences::ClosedTokens;
-pub use backup::{ShardBackup, is_final_ledger};
+pub use backup::{EntryForm, ShardBackup, is_final_ledger};
 pub use campaign::CampaignState;
 pub use effects::{Effect, Effects, OutcomeDelta, Played, Reported};
 pub use feed::{Backlog, FeedPage, feed_rows_in};
 pub use histories::StoredHistory;
-pub use hold_back::{HeldBack, Loss, RecoveredBook};
 pub use journal::Journal;
 pub use late::LateReserve;
+pub use loss::{KEPT_OPEN_MS, Loss};
 pub use register::{RegisterPage, TrackRef};
 pub use restore::RestoreError;
 pub use stored::StoredCampaign;
@@ -488,7 +488,7 @@ impl Book {
 
 impl Due {
     fn closing(campaign: u64, allowance: &Allowance) -> Self {
-        let at_ms = if mutant!(CloseIgnoresHold) { allowance.issue_until_ms } else { allowance.promised_until_ms() };
+        let at_ms = if mutant!(CloseIgnoresHold) { allowance.issue_until_ms } else { allowance.open_until_ms() };
         Self { at_ms: allowance.lapse_due_ms().unwrap_or(at_ms), campaign, number: allowance.number }
     }
 

@@ -289,6 +289,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         bars: if record.bars.is_empty() { Arc::default() } else { record.bars.into() },
         stops: record.stops.map(Arc::new),
         token_terms: record.token_terms,
+        skipped_from: record.skipped_from,
         earliest_day: record.earliest_day,
         cut_reserves: record.cut_reserves,
         spares_ledger: record.spares_ledger,

@@ -16,7 +16,7 @@ use crate::{
         limits::CLOSINGS_PER_COMMAND_MAX,
         tails::remembered::{Fate, Remembered},
     },
-    proto::Tail,
+    proto::{Tail, TailBackup},
 };
 
 /// A larger record is split, unless it has a single allowance. Each late outcome rewrites one record.
@@ -78,6 +78,14 @@ pub(super) fn all(id: CampaignId, archive: &Archive) -> impl Iterator<Item = Rem
 /// The same in the opposite order.
 pub(super) fn latest_first(id: CampaignId, archive: &Archive) -> impl Iterator<Item = Remembered> {
     archive.range(keys_of(id)).rev().flat_map(|(_, bytes)| decode(bytes).expect(CHECKED).into_iter().rev())
+}
+
+/// The records of all tails, as a restore needs them. Each is copied when the iterator reaches it.
+pub(super) fn to_backup(archive: &Archive) -> impl Iterator<Item = TailBackup> {
+    archive.range(Key::Tail(0, 0, 0)..Key::Feed(0)).filter_map(|(key, bytes)| {
+        let Key::Tail(campaign, incarnation, from_allowance) = key else { return None };
+        Some(TailBackup { campaign, incarnation, from_allowance, tail: bytes.to_vec() })
+    })
 }
 
 /// The lowest allowance number in a campaign's tail, or `u32::MAX` if it is empty.
@@ -143,6 +151,31 @@ impl Tails {
             self.write(key_of(&last[0]), &last, archive);
         }
         self.write(key, &allowances, archive);
+    }
+
+    /// Adds a record of a backup, unless an earlier attempt has added it. Returns false, and adds nothing, if the record
+    /// is damaged, overlaps another one, or has a number from `next_allowance` on.
+    pub(super) fn restore(&mut self, backup: &TailBackup, next_allowance: u32, archive: &mut Archive) -> bool {
+        let id = (backup.campaign, backup.incarnation);
+        let key = Key::Tail(id.0, id.1, backup.from_allowance);
+        if let Some(existing) = archive.get(key) {
+            return **existing == *backup.tail;
+        }
+        let Some(allowances) = decode(&backup.tail) else { return false };
+        let first = allowances[0].number;
+        let last = allowances[allowances.len() - 1].number;
+        if first < backup.from_allowance || last >= next_allowance {
+            return false;
+        }
+        // This is the last record that begins before the new one ends. It must end before the new one begins.
+        if let Some((_, earlier)) = record_for(id, last, archive)
+            && earlier.iter().any(|allowance| allowance.number >= backup.from_allowance)
+        {
+            return false;
+        }
+        self.0.insert((first_end_s(&allowances), key));
+        archive.write(key, &backup.tail);
+        true
     }
 
     /// Drops the allowances whose windows have ended by this time, up to the limit for one command. Returns those

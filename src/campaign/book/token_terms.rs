@@ -168,8 +168,8 @@ impl CampaignState {
         late_until_ms(now_ms + BILLABLE_MAX_MS, self.longest_late_window_ms)
     }
 
-    /// Its terms in a backup. No old token is valid after a restore, so only the latest day matters.
-    pub(super) fn terms_for_backup(&self) -> Vec<TokenTerms> {
+    /// Its terms for a restore after which no old token is valid. Only the latest day matters then.
+    pub(super) fn terms_without_tokens(&self) -> Vec<TokenTerms> {
         let without_tokens = |last: &TokenTerms| TokenTerms {
             from_allowance: 1,
             late_until_ms: 0,

@@ -212,7 +212,8 @@ impl Sharing {
             let open_tokens = || campaign.open_tokens() + granted.sum::<u64>();
             other.is_refused = n < TOKENS_MIN
                 || is_late
-                || campaign.open.len() + grants.len() >= open_max
+                || campaign.open_since_loss() + grants.len() >= open_max
+                || campaign.open.len() + grants.len() >= OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER
                 || open_tokens() >= OPEN_MIN as u64 * u64::from(ALLOWANCE_TOKENS_MAX)
                 || !campaign.is_eligible(now_ms)
                 || !pacer.is_divisible(holders as usize);

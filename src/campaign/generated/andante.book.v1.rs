@@ -1103,13 +1103,16 @@ pub mod restore {
 /// Blocks all other changes to the shard. It is refused if the shard has campaigns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreBegin {
-    /// The first incarnation for the restored campaigns. It is higher than any in the old cluster, so a token or a change
-    /// for an old campaign never matches a restored one.
+    /// The first incarnation that the shard assigns. It is higher than any in the old cluster's backup.
     #[prost(uint32, tag = "1")]
     pub next_incarnation: u32,
     /// The time between the backup and the restore. Feature level 5.
     #[prost(message, optional, tag = "2")]
     pub lost: ::core::option::Option<LostTime>,
+    /// Whether the campaigns keep their incarnations and all that is known of their tokens, so that the old cluster's tokens
+    /// still bill. Outcomes are then refused until the restore is finished. Feature level 9.
+    #[prost(bool, tag = "3")]
+    pub keeps_tokens: bool,
 }
 /// Campaigns to import. The money of their open allowances stays reserved until these close at their original time.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1134,6 +1137,9 @@ pub struct RestoreCampaigns {
     /// Whether the feed gets the restored payments and months of the accounts. Feature level 7.
     #[prost(bool, tag = "11")]
     pub feeds_accounts: bool,
+    /// Parts of the tails of campaigns that earlier batches have added. Feature level 9.
+    #[prost(message, repeated, tag = "12")]
+    pub tails: ::prost::alloc::vec::Vec<TailBackup>,
 }
 /// Ends the restore, so that the shard's campaigns start to deliver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1144,18 +1150,40 @@ pub struct RestoreFinish {
     /// Their digest, 16 bytes.
     #[prost(bytes = "vec", tag = "2")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
+    /// The proposer's time. If the restore keeps tokens, their allowances stay open for a day from then. Feature level 9.
+    #[prost(uint64, tag = "3")]
+    pub now_ms: u64,
 }
 /// A campaign in a backup. Closed allowances are left out, because no old token is valid in the new cluster. The plays
 /// that frequency caps count are left out too.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CampaignBackup {
-    /// The campaign with its settings and pacing state. The incarnation is 0, because the new cluster assigns its own.
+    /// The campaign with its settings and pacing state. The incarnation is 0, unless the restore keeps tokens.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<Campaign>,
-    /// The open allowances, sorted by number. Their campaign, incarnation and holder are 0. The new cluster may have a
+    /// The open allowances, sorted by number. Their campaign, incarnation and holder's node are 0. The new cluster may have a
     /// holder with the original ids, and that holder must not issue these tokens.
     #[prost(message, repeated, tag = "2")]
     pub open: ::prost::alloc::vec::Vec<Allowance>,
+    /// The closed allowances in the same form, if the restore keeps tokens. Feature level 9.
+    #[prost(message, repeated, tag = "3")]
+    pub closed: ::prost::alloc::vec::Vec<Allowance>,
+}
+/// One record of a campaign's tail in a restore. Feature level 9.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TailBackup {
+    /// The key of the campaign.
+    #[prost(uint64, tag = "1")]
+    pub campaign: u64,
+    /// The incarnation of the campaign.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// The allowance number at which the record begins.
+    #[prost(uint32, tag = "3")]
+    pub from_allowance: u32,
+    /// An encoded Tail.
+    #[prost(bytes = "vec", tag = "4")]
+    pub tail: ::prost::alloc::vec::Vec<u8>,
 }
 /// Reply to one grant.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1357,6 +1385,10 @@ pub struct Campaign {
     /// The stops of a carrier, if it has any. Feature level 6.
     #[prost(message, optional, tag = "41")]
     pub stops: ::core::option::Option<Stops>,
+    /// The first number of each range of allowances that a restore or a recovery has skipped, oldest first. Only the stored
+    /// record and a restore have them. Feature level 9.
+    #[prost(uint32, repeated, tag = "42")]
+    pub skipped_from: ::prost::alloc::vec::Vec<u32>,
 }
 /// The money that grants leave for the late plays of the allowances from before a cut. Feature level 5.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1832,6 +1864,10 @@ pub struct Allowance {
     /// later. Feature level 9.
     #[prost(bool, tag = "27")]
     pub caps_claims: bool,
+    /// A restore or a recovery keeps the allowance open until this time, so that its plays can be reported again. Feature
+    /// level 9.
+    #[prost(uint64, tag = "28")]
+    pub kept_open_until_ms: u64,
 }
 /// The plays of one group of listeners, for a campaign with a frequency cap. The hashes of a group's listeners have the
 /// same upper 12 bits. From feature level 4 on, there are also overflow groups, whose number is 4,096 plus the upper 15
@@ -1957,6 +1993,9 @@ pub struct Restoration {
     /// Their digest.
     #[prost(bytes = "vec", tag = "4")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
+    /// Whether the old cluster's tokens still bill. Feature level 9.
+    #[prost(bool, tag = "5")]
+    pub keeps_tokens: bool,
 }
 /// The forgotten allowances of a campaign whose late windows have not ended. The key consists of the campaign, the
 /// incarnation and a number that is not above that of the first allowance. Feature level 4.
@@ -2502,6 +2541,8 @@ pub enum OutcomeStatus {
     Unfunded = 11,
     /// A Reverse credited the token. Feature level 4.
     Reversed = 12,
+    /// A restore or a recovery has lost the token's allowance, so the token never bills here. Feature level 9.
+    Lost = 13,
 }
 impl OutcomeStatus {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2523,6 +2564,7 @@ impl OutcomeStatus {
             Self::BilledLate => "OUTCOME_STATUS_BILLED_LATE",
             Self::Unfunded => "OUTCOME_STATUS_UNFUNDED",
             Self::Reversed => "OUTCOME_STATUS_REVERSED",
+            Self::Lost => "OUTCOME_STATUS_LOST",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2541,6 +2583,7 @@ impl OutcomeStatus {
             "OUTCOME_STATUS_BILLED_LATE" => Some(Self::BilledLate),
             "OUTCOME_STATUS_UNFUNDED" => Some(Self::Unfunded),
             "OUTCOME_STATUS_REVERSED" => Some(Self::Reversed),
+            "OUTCOME_STATUS_LOST" => Some(Self::Lost),
             _ => None,
         }
     }

@@ -2,7 +2,7 @@
 
 use andante_campaign::{
     backup::{self, LedgersDigest},
-    book::{Book, ShardBackup},
+    book::{Book, EntryForm, ShardBackup},
     proto::{
         CampaignBackup, CloseExpired, Command, GrantStatus, Holder, Outcome, OutcomeStatus, Refusal, Reply, Request,
         Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Settle, command, restore::Step,
@@ -32,7 +32,7 @@ fn step(book: &mut Book, backup_id: u8, step: Step) -> Reply {
 }
 
 fn begin(next_incarnation: u32) -> Step {
-    Step::Begin(RestoreBegin { next_incarnation, lost: None })
+    Step::Begin(RestoreBegin { next_incarnation, ..RestoreBegin::default() })
 }
 
 fn campaigns(campaigns: &[CampaignBackup]) -> Step {
@@ -41,11 +41,11 @@ fn campaigns(campaigns: &[CampaignBackup]) -> Step {
 
 fn finish(book: &Book) -> Step {
     let digest = digest(book).to_bytes().to_vec();
-    Step::Finish(RestoreFinish { campaigns: book.len() as u64, digest })
+    Step::Finish(RestoreFinish { campaigns: book.len() as u64, digest, now_ms: 0 })
 }
 
 fn backups(book: &Book) -> Vec<CampaignBackup> {
-    book.back_up().campaigns().collect()
+    book.back_up().campaigns(EntryForm::WithoutTokens).collect()
 }
 
 fn digest(book: &Book) -> LedgersDigest {

@@ -1,7 +1,7 @@
 //! The campaigns that carry opt-ins: fences, renewals, removals and the log for a royalty system.
 
 use andante_campaign::{
-    book::{Book, Loss, carriers::owner_key},
+    book::{Book, carriers::owner_key},
     day::DAY_MS,
     history::{Dimension, FOLDED_DAY, Member},
     limits::{CARRIER_KEPT_MS, MICROS_MAX, OPT_IN_FENCES_MAX, OPT_IN_LOG_BYTES_MAX, TIME_MAX_MS},
@@ -282,23 +282,6 @@ fn setting_shard_time_moves_back_what_a_clock_that_was_ahead_has_logged() {
     stage.now_ms = START_MS + HOUR_MS;
     stage.apply(Kind::SetShardTime(SetShardTime { now_ms: stage.now_ms }));
     assert_eq!((stage.spans(), stage.bill(1)), (vec!["t-0 ann 0..".to_owned()], 1));
-}
-
-#[test]
-fn a_recovery_holds_nothing_back_from_a_carrier_but_skips_its_allowance_numbers() {
-    let mut stage = Stage::without_campaign();
-    stage.carry("anna", carrier(&["x"], None));
-    let loss = Loss {
-        is_complete: false,
-        served_longer: true,
-        overdue_before_ms: 0,
-        lost_ms: Some((START_MS, START_MS)),
-        uncommitted_feed_rows: 0,
-    };
-    let recovered = stage.book.hold_back(loss).expect("is valid");
-    let state = recovered.book.campaign_by_name("a").expect("exists");
-    assert_eq!((recovered.held_back.len(), state.ledger.free_micros()), (0, MICROS_MAX));
-    assert!(state.next_allowance > 1_000_000);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use andante_campaign::{
-    book::{Book, Loss},
+    book::{Book, EntryForm, Loss},
     limits::{FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX},
     proto::{
         Caller, Description, FeedBatch, FeedCommand,
@@ -154,9 +154,9 @@ fn only_commands_of_level_5_describe_campaigns() {
         let backup = std::mem::take(&mut stage.book).back_up();
         let now_ms = stage.now_ms + HOUR_MS;
         create_reader(&mut stage, "restored");
-        let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None };
+        let begin = RestoreBegin { next_incarnation: backup.next_incarnation, ..RestoreBegin::default() };
         let campaigns = RestoreCampaigns {
-            campaigns: backup.campaigns().collect(),
+            campaigns: backup.campaigns(EntryForm::WithoutTokens).collect(),
             splits_owners: is_level_5,
             now_ms: if is_level_5 { now_ms } else { 0 },
             ..RestoreCampaigns::default()
@@ -211,14 +211,8 @@ fn a_forced_recovery_leaves_a_gap_and_keeps_the_rows_around_it() {
     let mut stage = Stage::new(0);
     stage.feed("r", Action::Create(false));
     stage.bill(2);
-    let loss = Loss {
-        is_complete: false,
-        served_longer: false,
-        overdue_before_ms: 0,
-        lost_ms: None,
-        uncommitted_feed_rows: 0,
-    };
-    stage.book = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
+    let loss = Loss { from_ms: 0, until_ms: stage.now_ms, feature_level: 9, uncommitted_feed_rows: 0 };
+    stage.book.continue_after_loss(&loss);
     stage.wait(HOUR_MS);
     stage.bill(1);
     let (rows, lost, _) = stage.read("r");
@@ -234,15 +228,9 @@ fn a_forced_recovery_moves_uncommitted_rows_behind_its_gap_unless_they_are_ackno
         assert_eq!(stage.bill(120), 120);
         stage.feed("r", Action::Acknowledge(acknowledged));
         let (rows, ..) = stage.read("r");
-        let loss = Loss {
-            is_complete: false,
-            served_longer: false,
-            overdue_before_ms: 0,
-            lost_ms: None,
-            uncommitted_feed_rows,
-        };
-        let recovered = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
-        stage.book = Book::restore(recovered.snapshot()).unwrap();
+        let loss = Loss { from_ms: 0, until_ms: stage.now_ms, feature_level: 9, uncommitted_feed_rows };
+        stage.book.continue_after_loss(&loss);
+        stage.book = Book::restore(stage.book.snapshot()).unwrap();
         assert_eq!(stage.read("r"), (rows, 1 << 40, 120 + (1 << 40)));
         assert_eq!(stage.book.feed_page("r", gap, 1).unwrap().first, gap + (1 << 40));
     }
@@ -282,14 +270,9 @@ fn every_position_in_the_gap_of_a_recovery_is_void_unless_its_row_had_left_the_b
         stage.feed("r", Action::Create(false));
         stage.bill(500);
         let first = stage.book.backlog().first_position;
-        let loss = Loss {
-            is_complete: false,
-            served_longer: false,
-            overdue_before_ms: 0,
-            lost_ms: None,
-            uncommitted_feed_rows,
-        };
-        let book = std::mem::take(&mut stage.book).hold_back(loss).unwrap().book;
+        let loss = Loss { from_ms: 0, until_ms: stage.now_ms, feature_level: 9, uncommitted_feed_rows };
+        stage.book.continue_after_loss(&loss);
+        let book = &stage.book;
         let void = book.void_feed_positions();
         let is_void = |position: u64| void.iter().any(|range| range.contains(&position));
         assert!(!is_void(0) && !is_void(first - 1), "{void:?}");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use andante_campaign::{
-    book::{Book, Loss},
+    book::Book,
     day::DAY_MS,
     history::Dimension,
     proto::{
@@ -245,29 +245,6 @@ fn a_campaign_is_not_purged_before_its_window_ends_and_a_deletion_ends_late_bill
     stage.delete(&[], "a");
     assert_eq!((stage.bytes_of(TAIL), stage.settle(outcomes[1..].to_vec())[0]), (0, UnknownCampaign));
     assert_eq!(stage.reverse(outcomes[0]), UnknownCampaign);
-}
-
-#[test]
-fn a_recovery_holds_money_back_for_lost_late_billings_until_the_window_ends() {
-    let mut stage = with_window(30, 0);
-    let end_ms = stage.now_ms + DAY_MS;
-    stage.update(&[], |spec| spec.end_ms = end_ms);
-    let outcomes = stage.grant(15);
-    (0..2).for_each(|_| stage.wait(DAY_MS));
-    let loss = Loss {
-        is_complete: false,
-        served_longer: false,
-        overdue_before_ms: 0,
-        lost_ms: None,
-        uncommitted_feed_rows: 0,
-    };
-    let recovered = std::mem::take(&mut stage.book).hold_back(loss).unwrap();
-    assert_eq!(
-        (recovered.held_back[0].micros, recovered.held_back[0].until_ms),
-        (20 * PRICE_MICROS, end_ms + WINDOW_MS)
-    );
-    stage.book = recovered.book;
-    assert_eq!(stage.settle(outcomes), [[BilledLate; 10].as_slice(), &[Unfunded; 5]].concat());
 }
 
 #[test]

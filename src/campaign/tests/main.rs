@@ -12,6 +12,7 @@ mod history;
 mod late;
 mod lift;
 mod limits;
+mod loss;
 mod model;
 mod ops;
 mod periods;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use andante_campaign::{
-    book::Book,
+    book::{Book, EntryForm},
     day::{DAY_MS, HOUR_MS},
     history::{Member, Spans},
     proto::{Kind, Outcome, OutcomeStatus as Status},
@@ -142,7 +142,8 @@ fn a_campaign_whose_tracks_change_for_years_keeps_17_small_months_with_their_nam
         let track = |play: Outcome| Outcome { track: track_key(name(round, play.sequence % 300)) & TRACK_MASK, ..play };
         let outcomes = plays(&mut stage, 1..=600).into_iter().map(track).collect();
         stage.settle(outcomes);
-        let periods = stage.book.back_up().campaigns().next().unwrap().campaign.unwrap().periods;
+        let periods =
+            stage.book.back_up().campaigns(EntryForm::WithoutTokens).next().unwrap().campaign.unwrap().periods;
         assert!(periods.iter().all(|record| record.value.len() < 8_000));
         sizes.push(periods.len());
         stage.wait(31 * DAY_MS);

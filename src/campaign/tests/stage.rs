@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use andante_campaign::{
-    book::{Book, CampaignState, RegisterPage, TrackRef},
+    book::{Book, CampaignState, EntryForm, RegisterPage, TrackRef},
     day::DAY_MS,
     history::{Dimension, History},
     proto::{
@@ -111,7 +111,7 @@ impl Stage {
         let campaign = campaign_key("a");
         let incarnation = self.campaign().incarnation;
         let number = self.campaign().next_allowance;
-        let holder = Some(Holder::default());
+        let holder = Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 });
         let day = Some(Day::in_utc(self.now_ms));
         let grant = Grant { campaign, incarnation, number, n, holder, issue_until_ms: self.now_ms + HOUR_MS, day };
         let reply = self.apply(command::Kind::Tick(Tick {
@@ -230,20 +230,27 @@ impl Stage {
             .sum()
     }
 
-    /// Replaces the book with one that was restored from its backup.
+    /// Replaces the book with one that was restored from its backup, without the old tokens.
     pub(crate) fn restore_backup(&mut self) {
+        self.restore_as(EntryForm::WithoutTokens);
+    }
+
+    pub(crate) fn restore_as(&mut self, form: EntryForm) {
         let backup = std::mem::take(&mut self.book).back_up();
+        let keeps_tokens = form == EntryForm::WithTokens;
         let campaigns = RestoreCampaigns {
-            campaigns: backup.campaigns().collect(),
+            campaigns: backup.campaigns(form).collect(),
             final_ledgers: backup.removed().collect(),
             tracks: backup.register.iter().flat_map(RegisterPage::tracks).map(TrackRef::to_track).collect(),
             ..RestoreCampaigns::default()
         };
-        let finish = RestoreFinish { campaigns: campaigns.campaigns.len() as u64, digest: vec![0; 16] };
-        let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None };
-        for step in
-            [Step::Begin(begin), Step::Campaigns(campaigns.clone()), Step::Campaigns(campaigns), Step::Finish(finish)]
-        {
+        let tails = if keeps_tokens { backup.tails().collect() } else { Vec::new() };
+        let tails = RestoreCampaigns { tails, ..RestoreCampaigns::default() };
+        let count = campaigns.campaigns.len() as u64;
+        let finish = RestoreFinish { campaigns: count, digest: vec![0; 16], now_ms: self.now_ms };
+        let begin = RestoreBegin { next_incarnation: backup.next_incarnation, lost: None, keeps_tokens };
+        let twice = [campaigns.clone(), campaigns, tails.clone(), tails].map(Step::Campaigns);
+        for step in [Step::Begin(begin)].into_iter().chain(twice).chain([Step::Finish(finish)]) {
             let reply = self.apply(command::Kind::Restore(Restore { backup_id: vec![1; 16], step: Some(step) }));
             assert_eq!(reply.refusal(), Refusal::Unspecified, "{}", reply.detail);
         }

@@ -29,7 +29,7 @@ use std::{collections::BTreeMap, env, fs, path::Path};
 
 use andante_campaign::{
     allowance::Allowance,
-    book::{Book, CampaignState, Effect, ShardBackup},
+    book::{Book, CampaignState, Effect, EntryForm, ShardBackup},
     guardrails::FrequencyLimit,
     proto::{
         CloseExpired, Command, Content, Create, Delete, Grant, GrantStatus, Holder, Kind, Outcome, OutcomeStatus,
@@ -188,7 +188,7 @@ impl Stage {
             "restart" => return self.restart(),
             "back-up" => {
                 self.backup = self.book.back_up();
-                return format!("{} campaigns\n", self.backup.campaigns().len());
+                return format!("{} campaigns\n", self.backup.campaigns(EntryForm::WithoutTokens).len());
             }
             "new-cluster" => {
                 self.book = Book::new();
@@ -217,12 +217,14 @@ impl Stage {
     }
 
     fn restore(&self, step: &str) -> command::Kind {
-        let campaigns = self.backup.campaigns().collect();
+        let campaigns = self.backup.campaigns(EntryForm::WithoutTokens).collect();
         let next_incarnation = self.backup.next_incarnation;
         let step = match step {
-            "begin" => Step::Begin(RestoreBegin { next_incarnation, lost: None }),
+            "begin" => Step::Begin(RestoreBegin { next_incarnation, ..RestoreBegin::default() }),
             "campaigns" => Step::Campaigns(RestoreCampaigns { campaigns, ..RestoreCampaigns::default() }),
-            "finish" => Step::Finish(RestoreFinish { campaigns: self.book.len() as u64, digest: Vec::new() }),
+            "finish" => {
+                Step::Finish(RestoreFinish { campaigns: self.book.len() as u64, digest: Vec::new(), now_ms: 0 })
+            }
             _ => panic!("no such step: {step}"),
         };
         command::Kind::Restore(Restore { backup_id: vec![1; 16], step: Some(step) })
@@ -368,8 +370,7 @@ impl Stage {
             lines.push(format!("{name}#{} revision {}, {state}{again}", campaign.incarnation, campaign.revision));
         }
         if reply.repeated && reply.campaign.is_none() {
-            lines
-                .push(if self.book.back_up().restoration.is_some() { "done before" } else { "gone, as before" }.into());
+            lines.push(if self.book.restoration().is_some() { "done before" } else { "gone, as before" }.into());
         }
         for grant in &reply.grants {
             let status = grant.status().as_str_name().replace("GRANT_STATUS_", "");

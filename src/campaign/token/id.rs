@@ -38,7 +38,7 @@ pub enum IdError {
     #[error("this node does not know the key of the placement id yet")]
     KeyAhead,
     /// It is damaged or forged.
-    #[error("the placement id is mistyped, or another cluster issued it, for example before a restore")]
+    #[error("the placement id is mistyped, or another cluster issued it")]
     Mac,
 }
 
@@ -75,32 +75,38 @@ pub(super) struct Derived {
     pub(super) listener_mask: u64,
 }
 
-impl TokenKeys {
-    /// `position` has the 18 bytes from the campaign on, and `origin` the 16 bytes from the surface to the flags.
-    #[inline]
-    pub(super) fn derive(&self, key: &[u8; 32], position: &[u8], origin: &[u8]) -> Derived {
-        let mut input = [DOMAIN; 5 + FIELDS_BYTES];
-        input[1..5].copy_from_slice(&self.cluster_incarnation.to_be_bytes());
-        input[5..23].copy_from_slice(position);
-        input[23..].copy_from_slice(origin);
-        let hash = blake3::keyed_hash(key, &input);
-        let (mac, rest) = hash.as_bytes().split_first_chunk().expect("a hash has 32 bytes");
-        Derived { mac: *mac, listener_mask: Reader::new(rest).take(8) }
-    }
+/// `position` has the 18 bytes from the campaign on, and `origin` the 16 bytes from the surface to the flags.
+#[inline]
+pub(super) fn derive(key: &[u8; 32], cluster_incarnation: u32, position: &[u8], origin: &[u8]) -> Derived {
+    let mut input = [DOMAIN; 5 + FIELDS_BYTES];
+    input[1..5].copy_from_slice(&cluster_incarnation.to_be_bytes());
+    input[5..23].copy_from_slice(position);
+    input[23..].copy_from_slice(origin);
+    let hash = blake3::keyed_hash(key, &input);
+    let (mac, rest) = hash.as_bytes().split_first_chunk().expect("a hash has 32 bytes");
+    Derived { mac: *mac, listener_mask: Reader::new(rest).take(8) }
+}
 
+impl TokenKeys {
     /// The content of an authentic id, with 0 as the listener, and the id's seal.
     ///
     /// # Errors
-    /// The bytes are not a sealed id of this cluster and incarnation.
+    /// The bytes are not a sealed id of this cluster, or of one from which it was restored.
     pub fn open_id(&self, id: &[u8]) -> Result<(TokenFields, u64), IdError> {
         let id: &[u8; SEALED_BYTES] = id.try_into().map_err(|_| IdError::Unsealed)?;
-        let key = self.key(id[SEALED_BYTES - 1]).map_err(|error| match error {
-            TokenError::KeyAhead => IdError::KeyAhead,
-            _ => IdError::Key,
-        })?;
-        let mac = self.derive(key, &id[..18], &id[18..FIELDS_BYTES]).mac;
-        if !constant_time_eq(&mac, &id[FIELDS_BYTES..SEALED_BYTES - 1]) {
-            return Err(IdError::Mac);
+        let key_id = id[SEALED_BYTES - 1];
+        let has_sealed = |(incarnation, key): (u32, &[u8; 32])| {
+            let mac = derive(key, incarnation, &id[..18], &id[18..FIELDS_BYTES]).mac;
+            constant_time_eq(&mac, &id[FIELDS_BYTES..SEALED_BYTES - 1])
+        };
+        let own = self.key(key_id);
+        let is_own = own.is_ok_and(|key| has_sealed((self.cluster_incarnation, key)));
+        if !is_own && !self.former_keys(key_id).any(has_sealed) {
+            return Err(match own {
+                Ok(_) => IdError::Mac,
+                Err(TokenError::KeyAhead) => IdError::KeyAhead,
+                Err(_) => IdError::Key,
+            });
         }
         let mut read = Reader::new(id);
         let campaign = read.take(8);

@@ -202,3 +202,21 @@ fn keys_must_make_sense_and_are_never_shown() {
     assert_eq!(TokenKeys::new(1, vec![(1, [0; 32])], 2), Err(TokenKeysError::NoCurrent));
     assert_eq!(format!("{:?}", keys()), "TokenKeys { cluster_incarnation: 1903326068, ids: [3, 4], current: 4, .. }");
 }
+
+#[test]
+fn a_restored_cluster_opens_the_tokens_and_ids_of_its_former_clusters_and_no_others() {
+    let token = keys().mint(&FIELDS_V3);
+    let id = [&token[POSITION], &token[32..54], &token[1..2]].concat();
+    // The restored cluster's own key has the same id.
+    let restored = |incarnation, key| {
+        let former = FormerKeys { cluster_id: [1; 16], incarnation, keys: vec![(4, key)] };
+        TokenKeys::new(0x7172_7375, vec![(4, [9; 32])], 4).unwrap().with_former(vec![former])
+    };
+    let heir = restored(0x7172_7374, [4; 32]);
+    assert_eq!(heir.open(&token), Ok(FIELDS_V3));
+    assert_eq!(heir.open_id(&id), keys().open_id(&id));
+    assert!(keys().open(&heir.mint(&FIELDS_V3)).is_err(), "a former key never mints");
+    for stranger in [restored(0x7172_7373, [4; 32]), restored(0x7172_7374, [5; 32])] {
+        assert_eq!((stranger.open(&token), stranger.open_id(&id)), (Err(TokenError::Mac), Err(IdError::Mac)));
+    }
+}

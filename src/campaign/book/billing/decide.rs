@@ -43,9 +43,10 @@ const NEGATIVE_NOTES: [Note; 2] = [Note::ShortStream, Note::Skip];
 pub(super) fn without_token(missing: Missing, fact: Fact) -> Status {
     match missing {
         Missing::Campaign => Status::UnknownCampaign,
-        Missing::Forgotten | Missing::Sequence if fact == Fact::Invalid => Status::InvalidEvent,
+        Missing::Forgotten | Missing::Lost | Missing::Sequence if fact == Fact::Invalid => Status::InvalidEvent,
         Missing::Allowance | Missing::Sequence => Status::InvalidToken,
         Missing::Forgotten => Status::ClosedUnknown,
+        Missing::Lost => Status::Lost,
     }
 }
 

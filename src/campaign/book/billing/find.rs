@@ -64,6 +64,8 @@ pub(super) enum Missing {
     Allowance,
     /// Its allowance is forgotten.
     Forgotten,
+    /// A restore or a recovery has lost its allowance.
+    Lost,
     /// Its allowance has no such sequence number.
     Sequence,
 }
@@ -72,7 +74,7 @@ pub(super) enum Missing {
 pub(super) fn is_silent_after_closing(found: &Result<Token, Missing>) -> bool {
     match found {
         Ok(token) => token.fate == Fate::Unused && !matches!(token.place, Place::Open(_)),
-        Err(missing) => matches!(missing, Missing::Forgotten),
+        Err(missing) => matches!(missing, Missing::Forgotten | Missing::Lost),
     }
 }
 
@@ -112,6 +114,9 @@ impl Book {
     #[cold]
     fn find_in_tail(&self, at: u32, outcome: &Outcome) -> Result<Token, Missing> {
         let state = self.state(at);
+        if state.has_skipped(outcome.number) {
+            return Err(Missing::Lost);
+        }
         let found = tails::find(state.id(), outcome.number, &self.archive).ok_or(Missing::Forgotten)?;
         let allowance = found.allowance();
         let issued_ms = issued_ms(outcome, 0);

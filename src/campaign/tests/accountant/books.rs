@@ -62,8 +62,6 @@ pub(super) struct Campaign {
     pub(super) is_deleted: bool,
     /// The histories purge an ended campaign at once, so it is removed like a deleted one.
     pub(super) is_ended: bool,
-    /// Whether a restore or a recovery has reserved money for placements that the accountant does not know.
-    pub(super) has_hidden_reserve: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -72,6 +70,8 @@ pub(super) struct Books {
     pub(super) plays: Vec<Play>,
     /// The owner, the day and the amount of each adjustment, by its id.
     pub(super) adjustments: BTreeMap<String, (String, u32, i64)>,
+    /// Until when the latest restore or recovery keeps reservations open.
+    pub(super) kept_open_until_ms: u64,
 }
 
 impl Play {
@@ -102,6 +102,18 @@ impl Books {
     /// The price of a campaign's plays that pass a test.
     pub(super) fn sum(&self, campaign: usize, test: impl Fn(&Play) -> bool) -> u64 {
         self.plays.iter().filter(|play| play.campaign == campaign && test(play)).map(|play| play.price_micros).sum()
+    }
+
+    /// Keeps the money of the plays that were reserved at `made_ms` until `until_ms`. Their late windows end as before.
+    pub(super) fn keep_open(&mut self, made_ms: u64, until_ms: u64) {
+        self.kept_open_until_ms = until_ms;
+        let allowance = |play: &Play| (play.campaign, play.token.number);
+        let reserved = self.plays.iter().filter(|play| play.is_reserved(made_ms));
+        let open: Vec<(usize, u32)> = reserved.map(allowance).collect();
+        for play in self.plays.iter_mut().filter(|play| open.contains(&allowance(play))) {
+            play.window_ms = (play.held_until_ms + play.window_ms).saturating_sub(until_ms);
+            play.held_until_ms = until_ms;
+        }
     }
 
     /// The money of a campaign that is spent or reserved.

@@ -34,7 +34,7 @@ const PERIOD_DAYS: u32 = 5;
 const MONTHS: [u32; 6] = [20_878, 20_909, 20_939, 20_970, 21_000, 21_031];
 
 /// What the histories must reach together.
-pub(super) const SITUATIONS: [&str; 16] = [
+pub(super) const SITUATIONS: [&str; 17] = [
     "late play",
     "late play of a former owner",
     "late play of a deleted campaign",
@@ -49,6 +49,7 @@ pub(super) const SITUATIONS: [&str; 16] = [
     "repeated adjustment",
     "restore",
     "recovery",
+    "restore with tokens",
     "flagged loss",
     "final statement with money",
 ];
@@ -213,8 +214,7 @@ impl History {
         let budget_micros = (self.books.used(at, now_ms) + self.pick(&[0, 10, 40])).max(13).min(spec.budget_micros);
         let loss_micros = self.books.needed_budget(at, now_ms).saturating_sub(budget_micros);
         let spec = Spec { budget_micros, ..spec };
-        let is_exact = !self.books.campaigns[at].has_hidden_reserve;
-        if is_exact && self.product.is_level_5 {
+        if self.product.is_level_5 {
             let book = &self.product.book;
             let needed_micros = self.books.needed_budget(at, now_ms);
             let foreseen = book.lowest_budget_micros(book.campaign_by_name(&spec.name).expect("exists"), now_ms);
@@ -224,7 +224,7 @@ impl History {
         }
         match self.update(at, &spec, None).0 {
             Refusal::Unspecified => require(loss_micros == 0, "a cut takes the money of late plays", String::new),
-            Refusal::BudgetTooLow if is_exact => {
+            Refusal::BudgetTooLow => {
                 require(loss_micros > 0, "a harmless cut is refused", String::new)?;
                 self.see("refused cut", true);
                 let named = self.update(at, &spec, Some(loss_micros - 1));
@@ -249,7 +249,7 @@ impl History {
         self.books.campaigns[at].is_deleted = true;
         // After a forced deletion, the campaign remains for as long as money is reserved.
         let has_reserve = self.books.sum(at, |play| play.is_reserved(now_ms)) > 0;
-        if !keeps_terms || has_reserve || self.books.campaigns[at].has_hidden_reserve || self.pick(&[true, false]) {
+        if !keeps_terms || has_reserve || self.pick(&[true, false]) {
             self.product.ask(delete(), None);
             return Ok(());
         }
@@ -367,8 +367,7 @@ impl History {
             Status::Unfunded | Status::Released if play.fate == Fate::Unreported => Fate::Free,
             _ => play.fate,
         };
-        // A recovery lets its tokens bill somewhat longer, and may reserve all free money.
-        let is_open = play.is_open(now_ms) || campaign.has_hidden_reserve && !play.is_given_up && fate != play.fate;
+        let is_open = play.is_open(now_ms);
         let fits_budget = self.books.used(play.campaign, now_ms) + play.price_micros <= campaign.budget_micros;
         let fits_cap = self.books.used_on(play.campaign, play.day, now_ms) + play.price_micros <= play.cap_micros;
         let is_late = !is_reversal && play.is_awaited(now_ms) && !play.is_reserved(now_ms);
@@ -378,10 +377,6 @@ impl History {
             Fate::Billed if is_removable && play.window_ms == 0 && status == Status::UnknownCampaign => Fate::Billed,
             Fate::Billed if is_open && is_reversal => Fate::Reversed,
             Fate::Unreported if is_open && is_reversal => Fate::Free,
-            Fate::Unreported if campaign.has_hidden_reserve && matches!(status, Status::Billed) && is_open => {
-                Fate::Billed
-            }
-            Fate::Unreported if campaign.has_hidden_reserve && status == Status::Unfunded => Fate::Free,
             Fate::Unreported if is_late && !(fits_budget && fits_cap) => Fate::Free,
             Fate::Unreported if is_open => Fate::Billed,
             unchanged => unchanged,
@@ -438,15 +433,19 @@ impl History {
         let before = self.books.dues();
         (self.books, self.named) = (books, named);
         let is_restore = self.pick(&[true, false]);
-        let served_longer = self.pick(&[true, false]);
+        let keeps_tokens = !is_restore || self.pick(&[true, false]) && self.product.is_level_5;
         if is_restore {
-            self.product.restore(&book, made_ms);
-            self.books.plays.iter_mut().for_each(|play| play.is_given_up = true);
+            self.product.restore(&book, made_ms, keeps_tokens);
             self.has_dated_feed = false;
         } else {
-            self.product.recover(book, made_ms, served_longer);
-            self.books.campaigns.iter_mut().for_each(|campaign| campaign.has_hidden_reserve = true);
+            self.product.recover(book, made_ms);
         }
+        if !keeps_tokens {
+            self.books.plays.iter_mut().for_each(|play| play.is_given_up = true);
+        } else if self.product.is_level_5 {
+            self.books.keep_open(made_ms, self.product.now_ms + DAY_MS);
+        }
+        self.see("restore with tokens", is_restore && keeps_tokens);
         self.see(if is_restore { "restore" } else { "recovery" }, true);
         self.product.wait(2 * HOUR_MS);
         let after = self.books.dues();
@@ -498,7 +497,8 @@ impl History {
                     // The placements of one day wait together, and some of them may be made after midnight.
                     let near = plays().filter(|play| (first - 1..=*days.end()).contains(play.reserved_on.start()));
                     let window_ms = near.map(|play| play.window_ms).max().unwrap_or(0);
-                    let is_overdue = now_ms > u64::from(days.end() + 2) * DAY_MS + window_ms;
+                    let is_overdue = now_ms > u64::from(days.end() + 2) * DAY_MS + window_ms
+                        && now_ms > self.books.kept_open_until_ms + HOUR_MS;
                     self.faults.extend(require(!is_overdue, "a statement stays open", details).err());
                 }
             }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use andante_campaign::{
-    book::{Book, CampaignState, Loss},
+    book::{Book, CampaignState, EntryForm, Loss},
     day::{DAY_MS, HOUR_MS},
     history::{Audience, Dimension, History, Member, Spans},
     proto::{
@@ -136,29 +136,37 @@ impl Product {
     }
 
     /// Continues with a backup of this book, which was made at `made_ms`.
-    pub(super) fn restore(&mut self, old: &Book, made_ms: u64) {
+    pub(super) fn restore(&mut self, old: &Book, made_ms: u64, keeps_tokens: bool) {
         *self = Self::new(self.now_ms, self.is_level_5);
         let backup = old.back_up();
         let lost = self.is_level_5.then_some(LostTime { from_ms: made_ms, until_ms: self.now_ms, late_window_ms: 0 });
+        let form = if keeps_tokens { EntryForm::WithTokens } else { EntryForm::WithoutTokens };
         let campaigns = Step::Campaigns(RestoreCampaigns {
-            campaigns: backup.campaigns().collect(),
+            campaigns: backup.campaigns(form).collect(),
             final_ledgers: backup.removed().collect(),
             splits_owners: self.is_level_5,
             ..RestoreCampaigns::default()
         });
-        let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
-        let finish = Step::Finish(RestoreFinish { campaigns: old.len() as u64, digest: vec![0; 16] });
-        for step in [begin, campaigns.clone(), campaigns, finish] {
+        let tails = if keeps_tokens { backup.tails().collect() } else { Vec::new() };
+        let tails = Step::Campaigns(RestoreCampaigns { tails, ..RestoreCampaigns::default() });
+        let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost, keeps_tokens });
+        let finish = RestoreFinish { campaigns: old.len() as u64, digest: vec![0; 16], now_ms: self.now_ms };
+        for step in [begin, campaigns.clone(), campaigns, tails, Step::Finish(finish)] {
             let backup_id = [self.now_ms.to_be_bytes(), made_ms.to_be_bytes()].concat();
             assert_eq!(self.apply(Kind::Restore(Restore { backup_id, step: Some(step) })).detail, "");
         }
     }
 
     /// Continues with a replica that has followed the log until `latest_ms`.
-    pub(super) fn recover(&mut self, replica: Book, latest_ms: u64, served_longer: bool) {
-        let lost_ms = self.is_level_5.then_some((latest_ms, self.now_ms));
-        let loss = Loss { is_complete: false, served_longer, overdue_before_ms: 0, lost_ms, uncommitted_feed_rows: 0 };
-        self.book = replica.hold_back(loss).expect("the book is sound").book;
+    pub(super) fn recover(&mut self, replica: Book, latest_ms: u64) {
+        let feature_level = if self.is_level_5 { 9 } else { 4 };
+        self.book = replica;
+        self.book.continue_after_loss(&Loss {
+            from_ms: latest_ms,
+            until_ms: self.now_ms,
+            feature_level,
+            uncommitted_feed_rows: 0,
+        });
     }
 
     pub(super) fn statements(&self) -> Statements<'_> {

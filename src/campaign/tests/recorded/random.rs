@@ -1,7 +1,7 @@
 //! Draws logs in which a few campaigns meet all commands, with retries, wrong clocks and mistakes.
 
 use andante_campaign::{
-    book::{Book, RegisterPage, TrackRef, carriers::owner_key},
+    book::{Book, EntryForm, RegisterPage, TrackRef, carriers::owner_key},
     day::DAY_MS,
     proto::{
         AccountChange, AccountEntry, Adjustment, Allowance, Author, Bar, BarCause, Caller, CampaignBars, CarrierStops,
@@ -49,17 +49,19 @@ pub(super) fn restored(seed: u64, original: &Book) -> Recorder {
     draw.recorder.now_ms = original.shard_time_ms();
     draw.recorder.feed("first", 1, Some(Action::Create(true)));
     let campaigns = RestoreCampaigns {
-        campaigns: backup.campaigns().collect(),
+        campaigns: backup.campaigns(EntryForm::WithoutTokens).collect(),
         final_ledgers: backup.removed().collect(),
         tracks: backup.register.iter().flat_map(RegisterPage::tracks).map(TrackRef::to_track).collect(),
         splits_owners: true,
         feeds_accounts: true,
         now_ms: draw.recorder.now_ms + DAY_MS,
+        tails: Vec::new(),
     };
-    let finish = |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16] });
+    let finish =
+        |campaigns: usize| Step::Finish(RestoreFinish { campaigns: campaigns as u64, digest: vec![7; 16], now_ms: 0 });
     let lost =
         Some(LostTime { from_ms: draw.recorder.now_ms, until_ms: draw.recorder.now_ms + DAY_MS, late_window_ms: 0 });
-    let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
+    let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost, keeps_tokens: false });
     let all = Step::Campaigns(campaigns.clone());
     let count = campaigns.campaigns.len();
     let twice = Step::Campaigns(RestoreCampaigns { campaigns: [&campaigns.campaigns[..]; 2].concat(), ..campaigns });
