@@ -24,7 +24,7 @@ pub const DOMAIN: &str = "andante";
 /// Largest request message, ten times 500 candidates or 1,000 events with the longest ids.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Largest message with campaigns of a backup, twice the largest campaign with its maximum of open allowances.
-pub const BACKUP_MESSAGE_BYTES_MAX: usize = 8 << 20;
+pub const BACKUP_MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// Candidates per slate.
 pub const CANDIDATES_MAX: usize = 500;
 

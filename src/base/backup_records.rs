@@ -1,24 +1,26 @@
 //! Lets a backup carry data that the program that makes it does not know.
 //!
-//! The manifest and the messages of `BackupService` keep the content of feature level 4. A program would silently drop
+//! The manifest and the messages of `ReadShard` and `DescribeCluster` keep the content of feature level 4. A program would silently drop
 //! a field that was added to them. Everything newer travels among a shard's final ledgers instead, which programs of
 //! level 4 and later store and send back as they are. Only nodes pack and unpack these records.
 //!
 //! Programs of level 4 verify each final ledger. The records therefore follow a placeholder that is a valid one.
 
 use andante_campaign::{
-    book::ShardBackup,
+    book::{Book, ShardBackup},
     proto::{Campaign, Kind, Spec},
     token::campaign_key,
 };
 use andante_cluster::directory::Directory;
+use anyhow::Context as _;
 use prost::{DecodeError, Message as _};
 
 use crate::{
-    blocked::blocked_tracks_of,
+    blocked::{self, blocked_tracks_of},
     feature, listener_keys, owners,
-    records::{BackupEnvelope, BackupRecords},
-    settings::ClusterSettings,
+    records::{BackupEnvelope, BackupRecords, SnapshotRecord},
+    settings::{ClusterSettings, stored},
+    surface_list, token_keys,
 };
 use andante_api::v1;
 
@@ -26,6 +28,8 @@ use andante_api::v1;
 pub const MANIFEST_LEVEL: u32 = 4;
 /// The most blocks or owners in one entry, which then stays far below the limit of a message.
 const RECORDS_PER_ENTRY: usize = 100;
+/// The most records of tails in one entry. The largest one has about 60 KiB.
+const TAILS_PER_ENTRY: usize = 32;
 const PLACEHOLDER: &str = "backup-records";
 
 /// Packs records as an entry among the final ledgers.
@@ -54,6 +58,11 @@ pub fn holds_records(entry: &[u8]) -> bool {
     BackupEnvelope::decode(entry).is_ok_and(|envelope| envelope.records.is_some())
 }
 
+/// The encoded records of a shard's snapshot. Each is built when the iterator reaches it.
+pub fn snapshot_of(book: &Book) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+    book.records_for_backup().map(|record| SnapshotRecord { key: record.key, value: record.value }.encode_to_vec())
+}
+
 /// The entries for all that a shard holds beside its campaigns. Each is built when the iterator reaches it.
 pub fn entries_of_shard(backup: &ShardBackup) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
     let tracks = backup.register.clone().into_iter().map(|page| {
@@ -61,6 +70,16 @@ pub fn entries_of_shard(backup: &ShardBackup) -> impl Iterator<Item = Vec<u8>> +
         pack(&BackupRecords { tracks, ..BackupRecords::default() })
     });
     backup.removed().map(|removed| entry_of(&removed)).chain(tracks)
+}
+
+/// The entries for the tails of a shard's campaigns. They must be restored after the campaigns.
+pub fn entries_of_tails(backup: &ShardBackup) -> impl Iterator<Item = Vec<u8>> {
+    let mut tails = backup.tails().map(|tail| tail.encode_to_vec()).peekable();
+    std::iter::from_fn(move || {
+        tails.peek()?;
+        let tails = tails.by_ref().take(TAILS_PER_ENTRY).collect();
+        Some(pack(&BackupRecords { tails, ..BackupRecords::default() }))
+    })
 }
 
 /// The entry for a final ledger or for a part of a shard's journal.
@@ -94,6 +113,53 @@ pub fn entries_of(directory: &Directory, settings: ClusterSettings) -> Vec<Vec<u
         .filter(|keys| !keys.is_empty() && feature::level(directory) > MANIFEST_LEVEL)
         .map(|listener_keys| BackupRecords { listener_keys, ..BackupRecords::default() });
     settings.into_iter().chain(keys).chain(blocks).chain(owners).map(|records| pack(&records)).collect()
+}
+
+/// Whether a backup has the directory's setting of this name.
+fn is_backed_up(name: &str) -> bool {
+    let single =
+        [stored::SETTING, surface_list::SETTING, token_keys::SETTING, listener_keys::CURRENT, listener_keys::RESTORED];
+    single.contains(&name) || name.starts_with(blocked::SETTING_PREFIX) || name.starts_with(owners::SETTING_PREFIX)
+}
+
+/// What a backup holds of a directory. The records are left out unless they are newer than `known_revision`. The caller
+/// sets `complete_ms`.
+pub fn cluster_records(directory: &Directory, known_revision: u64) -> anyhow::Result<v1::ReadClusterRecordsResponse> {
+    let cluster = directory.cluster.as_ref().context("the node has not received the cluster's metadata yet")?;
+    // The records are made from only those settings that count for the revision, so that no change can be missed.
+    let mut directory = directory.clone();
+    directory.settings.retain(|name, _| is_backed_up(name));
+    let revision = directory.settings.values().map(|setting| setting.revision).max().unwrap_or(0).max(1);
+    let mut response = v1::ReadClusterRecordsResponse {
+        records: None,
+        revision,
+        complete_ms: 0,
+        feature_level: cluster.feature_level,
+        cluster_id: cluster_id_text(&cluster.id),
+        incarnation: cluster.incarnation,
+    };
+    if revision <= known_revision {
+        return Ok(response);
+    }
+    let settings = stored::cluster_settings_of(&directory)?;
+    let keys = token_keys::backup_of(&directory)?;
+    let mut records = entries_of(&directory, settings.clone());
+    if let Some(surfaces) = directory.settings.get(surface_list::SETTING) {
+        records.push(pack(&BackupRecords { surfaces: Some(surfaces.value.to_vec()), ..BackupRecords::default() }));
+    }
+    response.records = Some(v1::ClusterRecords {
+        former_cluster_ids: keys.clusters.iter().skip(1).map(|former| cluster_id_text(&former.cluster_id)).collect(),
+        settings: Some(settings.into()),
+        blocked_tracks: blocked_tracks_of(&directory).into_iter().filter(|block| block.owner.is_empty()).collect(),
+        records,
+        token_keys: keys.encode_to_vec(),
+    });
+    Ok(response)
+}
+
+/// Formats the id of a cluster as the API does.
+pub fn cluster_id_text(id: &[u8]) -> String {
+    id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 //! directory holds them, and every node keeps their hashes for the score path.
 //!
 //! The *pause* stops all owners at once. A cluster starts with it if it may lack writes, after a restore or a recovery. It
-//! changes no campaign, so lifting it resumes none that somebody had paused.
+//! changes no campaign, so lifting it resumes none that somebody had paused. It goes on for an owner that has booked more
+//! than its credit.
 //!
 //! Each setting `blocked_tracks/N` is an encoded `ListBlockedTracksResponse`. The three kinds of blocks have separate
 //! settings, so that owners cannot use up the operator's room.
@@ -23,7 +24,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{task::AbortHandle, time::Instant};
 
-use crate::{directory_setting, owners};
+use crate::{directory_setting, owners, records::Pause};
 
 /// The number of settings over which the tracks are spread. Together they hold about 30,000 tracks with short reasons,
 /// and their list fits into one gRPC message.
@@ -35,10 +36,10 @@ const SUSPENSIONS_PART: u64 = PARTS + OWNER_PARTS;
 /// The number of further settings for later suspensions. They hold about 18,000 with short reasons.
 const LATER_SUSPENSIONS_PARTS: u64 = 20;
 const LAST_PART: u64 = SUSPENSIONS_PART + LATER_SUSPENSIONS_PARTS;
-/// The setting that has the value [`PAUSED`] during the pause. Afterwards it is empty, so that its revision only grows.
+/// The start of the names of all those settings.
+pub(crate) const SETTING_PREFIX: &str = "blocked_tracks/";
+/// The setting with the [`Pause`]. Afterwards it is empty, so that its revision only grows.
 pub const PAUSE_SETTING: &str = "pause";
-/// The value of [`PAUSE_SETTING`] during the pause.
-pub const PAUSED: &[u8] = &[1];
 /// The track id of a block that suspends its owner.
 pub const SUSPENSION: &str = "";
 /// The longest reason, in bytes.
@@ -51,7 +52,9 @@ pub type TrackSet = HashSet<u64, KeyState>;
 #[derive(Debug, Default)]
 pub struct OwnerBlocks {
     /// Whether the cluster is paused.
-    pub is_paused: bool,
+    is_paused: bool,
+    /// The owners that stay paused after the cluster has been resumed.
+    paused: HashSet<String>,
     suspended: HashSet<String>,
     /// The owners that have blocked each track, by its hash.
     by_track: HashMap<u64, Vec<String>, KeyState>,
@@ -60,7 +63,12 @@ pub struct OwnerBlocks {
 impl OwnerBlocks {
     /// Whether the campaigns of this owner may not promote the track with this hash.
     pub fn stops(&self, owner: &str, track: u64) -> bool {
-        self.is_paused || self.excludes(owner, track)
+        self.pauses(owner) || self.excludes(owner, track)
+    }
+
+    /// Whether the pause after a restore or a recovery still applies to this owner.
+    pub fn pauses(&self, owner: &str) -> bool {
+        self.is_paused || !self.paused.is_empty() && self.paused.contains(&*owners::normal(owner))
     }
 
     /// Like [`OwnerBlocks::stops`], but without the pause.
@@ -83,7 +91,28 @@ impl OwnerBlocks {
     /// Whether this track may be stopped for some owner. If not, scoring need not look up a campaign's owner.
     #[inline]
     pub fn concern(&self, track: u64) -> bool {
-        self.is_paused || !self.suspended.is_empty() || self.by_track.contains_key(&track)
+        self.is_paused || !self.paused.is_empty() || !self.suspended.is_empty() || self.by_track.contains_key(&track)
+    }
+}
+
+/// Who is paused after a restore or a recovery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Paused {
+    /// The operator has not resumed the cluster yet.
+    Cluster,
+    /// This owner had booked more than its credit when the cluster was resumed.
+    Owner,
+}
+
+impl Paused {
+    /// Why a campaign promotes nothing, as a part of a sentence.
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::Cluster => "the whole cluster is paused after a restore or a recovery",
+            Self::Owner => {
+                "the owner stays paused after a restore or a recovery, because it has booked more than its credit"
+            }
+        }
     }
 }
 
@@ -162,19 +191,23 @@ impl Blocked {
         self.of_owners().as_ref().is_some_and(|blocks| blocks.excludes(owner, track))
     }
 
-    /// Whether the cluster is paused.
-    pub fn is_paused(&self) -> bool {
-        self.of_owners().as_ref().is_some_and(|blocks| blocks.is_paused)
+    /// Why the pause after a restore or a recovery stops this owner, if it does.
+    pub fn why_paused(&self, owner: &str) -> Option<Paused> {
+        let blocks = self.of_owners();
+        let blocks = blocks.as_deref()?;
+        if blocks.is_paused {
+            return Some(Paused::Cluster);
+        }
+        blocks.pauses(owner).then_some(Paused::Owner)
     }
 
-    /// Pauses or resumes the cluster, and returns whether it was paused. This node obeys when the call returns.
-    pub async fn set_paused(&self, pauses: bool, deadline: Instant) -> Result<bool, SettingError> {
-        let value = if pauses { PAUSED } else { &[] };
-        let change = |directory: &Directory| Ok::<_, SettingError>((value.to_vec(), is_paused(directory)));
-        let (was_paused, _) = directory_setting::change(&self.host, PAUSE_SETTING, deadline, change).await?;
+    /// Changes the pause. This node obeys when the call returns.
+    pub async fn change_pause(&self, change: impl Fn(Pause) -> Pause, deadline: Instant) -> Result<(), SettingError> {
+        let changed = |directory: &Directory| Ok::<_, SettingError>((change(pause_of(directory)).encode_to_vec(), ()));
+        directory_setting::change(&self.host, PAUSE_SETTING, deadline, changed).await?;
         let directory = self.host.directory().borrow().clone();
         self.known.refresh(&directory);
-        Ok(was_paused)
+        Ok(())
     }
 
     /// Whether this owner is suspended.
@@ -276,9 +309,22 @@ impl Blocked {
     }
 }
 
-/// Whether a directory has the pause.
+impl Pause {
+    /// The pause of all owners, with which a cluster starts at this time.
+    pub fn of_all(since_ms: u64) -> Self {
+        Self { all: true, since_ms, ..Self::default() }
+    }
+}
+
+/// The directory's pause, which is empty if nobody is paused. A value that cannot be decoded pauses all owners.
+pub fn pause_of(directory: &Directory) -> Pause {
+    let Some(setting) = directory.settings.get(PAUSE_SETTING) else { return Pause::default() };
+    Pause::decode(&*setting.value).unwrap_or_else(|_| Pause::of_all(u64::MAX))
+}
+
+/// Whether a directory pauses all owners.
 pub fn is_paused(directory: &Directory) -> bool {
-    directory.settings.get(PAUSE_SETTING).is_some_and(|setting| setting.value == PAUSED)
+    pause_of(directory).all
 }
 
 /// All blocks and suspensions in a directory, sorted by track and owner.
@@ -321,11 +367,16 @@ impl Known {
             let tracks = (0..PARTS).flat_map(|number| part(directory, number));
             self.tracks.store(Arc::new(tracks.map(|track| track_key(&track.track_id)).collect()));
             let suspended = suspensions_of(directory).map(|block| block.owner).collect();
-            let mut blocks = OwnerBlocks { is_paused: is_paused(directory), suspended, ..OwnerBlocks::default() };
+            let pause = pause_of(directory);
+            let paused = pause.owners.into_iter().collect();
+            let mut blocks = OwnerBlocks { is_paused: pause.all, paused, suspended, ..OwnerBlocks::default() };
             for block in owner_blocks_of(directory) {
                 blocks.by_track.entry(track_key(&block.track_id)).or_default().push(block.owner);
             }
-            let is_empty = !blocks.is_paused && blocks.suspended.is_empty() && blocks.by_track.is_empty();
+            let is_empty = !blocks.is_paused
+                && blocks.paused.is_empty()
+                && blocks.suspended.is_empty()
+                && blocks.by_track.is_empty();
             self.of_owners.store((!is_empty).then(|| Arc::new(blocks)));
         }
     }
@@ -346,7 +397,7 @@ fn key(block: &BlockedTrack) -> (&str, &str) {
 }
 
 fn setting(number: u64) -> String {
-    format!("blocked_tracks/{number}")
+    format!("{SETTING_PREFIX}{number}")
 }
 
 fn part(directory: &Directory, number: u64) -> Vec<BlockedTrack> {

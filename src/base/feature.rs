@@ -28,6 +28,9 @@ pub const CAPPED_CLAIMS: u32 = 9;
 /// From this level on every leader paces a campaign whose placements depend on proposals.
 pub const PROPOSALS: u32 = 9;
 
+/// From this level on nodes serve snapshots and logs for the archive, and a restore keeps the old cluster's tokens.
+pub const ARCHIVE: u32 = 9;
+
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =
     "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";

@@ -44,6 +44,8 @@ kinds! {
     DiskFills = "disk_fills",
     WorkFails = "work_fails",
     CapMemoryFull = "cap_memory_full",
+    NoBackups = "no_backups",
+    ArchiveLags = "archive_lags",
     ReplicasDiffer = "replicas_differ",
     NodeSilent = "node_silent",
     MajorityLost = "majority_lost",
@@ -83,7 +85,7 @@ kinds! {
 }
 
 /// The kinds that need an operator although the cluster itself is healthy.
-pub const WARNINGS: [Kind; 16] = [
+pub const WARNINGS: [Kind; 18] = [
     Kind::ClusterPaused,
     Kind::FunnelStopped,
     Kind::FunnelDoubtful,
@@ -100,6 +102,8 @@ pub const WARNINGS: [Kind; 16] = [
     Kind::DiskFills,
     Kind::WorkFails,
     Kind::CapMemoryFull,
+    Kind::NoBackups,
+    Kind::ArchiveLags,
 ];
 
 /// Whether a note of the status has one of those kinds.

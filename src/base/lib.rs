@@ -6,7 +6,7 @@
 //! | [`records`], [`directory_setting`] | The records that nodes keep in the directory, and how they change. |
 //! | [`feature`] | The commands that a cluster may use. |
 //! | [`finding`], [`funnel`] | The kinds of the status's findings, and the steps from a request to a billed play. |
-//! | [`owners`], [`blocked`], [`surface_list`], [`listener_keys`] | The directory's lists and keys. |
+//! | [`owners`], [`blocked`], [`surface_list`], [`listener_keys`], [`token_keys`] | The directory's lists and keys. |
 //! | [`settings`], [`clock`] | The settings of a node and of its cluster, and the node's time. |
 //! | [`backup_records`] | The data that a backup carries beside the campaigns. |
 //! | [`access`], [`rpc`], [`metrics`] | Access tokens, the table of RPCs, and counters. |
@@ -35,6 +35,7 @@ pub mod rpc;
 pub mod settings;
 pub mod surface_list;
 pub mod telemetry;
+pub mod token_keys;
 pub mod wire_spec;
 pub mod words;
 pub mod work;

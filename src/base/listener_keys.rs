@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use crate::directory_setting;
 
 /// The directory's setting whose value is the current key.
-const CURRENT: &str = "listener_key";
+pub(crate) const CURRENT: &str = "listener_key";
 /// The setting with the keys from backups, one after the other, newest first. Feature level 5.
-const RESTORED: &str = "restored_listener_keys";
+pub(crate) const RESTORED: &str = "restored_listener_keys";
 /// A restore adds at most one key to those of its backup. Beyond this number, the oldest key is dropped.
 const RESTORED_MAX: usize = 32;
 

@@ -22,6 +22,8 @@ use crate::{
 
 /// The number of settings over which the owners are spread. All of them fit into one gRPC message.
 pub const PARTS: usize = 48;
+/// The start of the names of those settings.
+pub(crate) const SETTING_PREFIX: &str = "owners/";
 /// The name of the record with the default terms. No owner can have it.
 pub const DEFAULTS: &str = "";
 /// The directory has this setting once an account may exist.
@@ -152,7 +154,7 @@ pub fn part_of(name: &str) -> usize {
 }
 
 fn setting(number: usize) -> String {
-    format!("owners/{number}")
+    format!("{SETTING_PREFIX}{number}")
 }
 
 fn part(directory: &Directory, number: usize) -> Vec<OwnerRecord> {

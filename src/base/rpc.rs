@@ -290,10 +290,13 @@ rpcs! {
     BackupService {
         DescribeCluster: Some(Role::Operator), READS, Calls;
         ReadShard: Some(Role::Operator), READS, Backups;
+        ReadSnapshot: Some(Role::Operator), READS, Backups;
+        ReadLog: Some(Role::Operator), READS, Calls;
+        ReadClusterRecords: Some(Role::Operator), READS, Calls;
         BeginRestore: Some(Role::Operator), WRITES, Backups;
         RestoreCampaigns: Some(Role::Operator), WRITES, Backups;
         FinishRestore: Some(Role::Operator), WRITES, Backups;
-        ResumeCluster: Some(Role::Operator), WRITES, Calls;
+        ResumeCluster: Some(Role::Operator), WRITES, Backups;
         ReportBackups: Some(Role::Operator), WRITES, Calls;
     }
 }

@@ -1,5 +1,7 @@
 //! Backup and restore. These calls handle all campaigns and have an import's deadline.
 
+use std::time::Duration;
+
 use andante_macros::boxed;
 use tonic::{Request, Streaming};
 
@@ -38,6 +40,47 @@ impl Client {
         self.call(Kind::Read, self.deadlines.import, &v1::ReadShardRequest { shard }, send).await
     }
 
+    /// The records of a shard at one log index. The stream breaks when its node stops: read it from the start then.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn read_snapshot(&self, shard: u32) -> Result<Streaming<v1::ReadSnapshotResponse>, CallError> {
+        // A deadline in the request would end the stream.
+        let send = |service, request: Request<v1::ReadSnapshotRequest>| async move {
+            backups(service).read_snapshot(request.into_inner()).await
+        };
+        self.call(Kind::Read, self.deadlines.import, &v1::ReadSnapshotRequest { shard }, send).await
+    }
+
+    /// The commands that a shard has committed after a position. The call takes at most `within`.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn read_log(
+        &self,
+        request: &v1::ReadLogRequest,
+        within: Duration,
+    ) -> Result<v1::ReadLogResponse, CallError> {
+        let send = |service, request| async move { backups(service).read_log(request).await };
+        self.call(Kind::Read, within, request, send).await
+    }
+
+    /// What a backup holds beside the shards. The call takes at most `within`.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    #[boxed]
+    pub async fn read_cluster_records(
+        &self,
+        request: &v1::ReadClusterRecordsRequest,
+        within: Duration,
+    ) -> Result<v1::ReadClusterRecordsResponse, CallError> {
+        let send = |service, request| async move { backups(service).read_cluster_records(request).await };
+        self.call(Kind::Read, within, request, send).await
+    }
+
     /// Prepares an empty cluster for a restore.
     ///
     /// # Errors
@@ -71,14 +114,14 @@ impl Client {
         self.call(Kind::Write, self.deadlines.import, request, send).await.map(|v1::FinishRestoreResponse {}| ())
     }
 
-    /// Lifts the pause of a restored or recovered cluster.
+    /// Lifts the pause of a restored or recovered cluster, apart from the owners that have booked more than their credit.
     ///
     /// # Errors
     /// See [`CallError`].
     #[boxed]
     pub async fn resume_cluster(&self) -> Result<v1::ResumeClusterResponse, CallError> {
         let send = |service, request| async move { backups(service).resume_cluster(request).await };
-        self.call(Kind::Write, self.deadlines.campaigns, &v1::ResumeClusterRequest {}, send).await
+        self.call(Kind::Write, self.deadlines.import, &v1::ResumeClusterRequest {}, send).await
     }
 
     /// Tells the cluster how the backups of a schedule are, and learns who makes them. UNIMPLEMENTED: the server is older

@@ -33,6 +33,8 @@ pub struct Reported {
     /// Whether the event came in its campaign's late window. With BILLED, it billed from free money. With
     /// REFUSED_CLOSED, no money was free, and the play was counted as unfunded.
     pub late: bool,
+    /// With REFUSED_CLOSED, whether a restore or a recovery has lost the token's reservation.
+    pub lost: bool,
     /// The id of the event's placement. It is empty if no node has answered, the node is older, or the token is invalid.
     pub placement_id: String,
     /// Number of attempts.
@@ -49,6 +51,7 @@ impl Reported {
             maybe_applied,
             billed_micros: 0,
             late: false,
+            lost: false,
             placement_id: String::new(),
             tries: 0,
         }
@@ -157,6 +160,7 @@ impl ItemResult for Reported {
         self.detail = answer.detail;
         self.billed_micros = answer.billed_micros;
         self.late = answer.late;
+        self.lost = answer.lost;
         self.placement_id = answer.placement_id;
         if self.open() {
             self.status = open_status(self.maybe_applied);

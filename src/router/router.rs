@@ -115,6 +115,11 @@ impl Router {
         self.keys.load().cluster_incarnation()
     }
 
+    /// The ids of the clusters from which this one was restored, once it accepts their tokens.
+    pub fn former_clusters(&self) -> Vec<[u8; 16]> {
+        self.keys.load().former_clusters().copied().collect()
+    }
+
     /// Mints and opens placement tokens with these keys from now on.
     pub fn set_token_keys(&self, keys: TokenKeys) {
         self.keys.store(Arc::new(keys));

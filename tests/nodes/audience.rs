@@ -8,7 +8,7 @@ use andante_api::v1::{self, ReportDimension as By, ReportRowKind};
 use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_campaign::{
     backup::LedgersDigest,
-    book::{Book, carriers::owner_key},
+    book::{Book, EntryForm, carriers::owner_key},
     limits::MICROS_MAX,
     proto::{self, command::Kind},
     token::{TRACK_MASK, campaign_key, track_key},
@@ -202,7 +202,7 @@ fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
     ] {
         assert_eq!(book.apply(&proto::Command { kind: Some(kind) }).not_created, []);
     }
-    book.back_up().campaigns().next().expect("it was created").encode_to_vec()
+    book.back_up().campaigns(EntryForm::WithoutTokens).next().expect("it was created").encode_to_vec()
 }
 
 /// `ANDANTE_ARTISTS=30000` runs it with the largest opt-in.

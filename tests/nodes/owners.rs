@@ -355,6 +355,9 @@ impl<'a> Caller<'a> {
             | RotateTokenKeys
             | DescribeCluster
             | ReadShard
+            | ReadSnapshot
+            | ReadLog
+            | ReadClusterRecords
             | BeginRestore
             | RestoreCampaigns
             | FinishRestore

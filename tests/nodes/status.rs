@@ -69,8 +69,10 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
             every_ms,
             latest_ms,
             overdue,
+            archived_ms: 0,
+            archive_lag_ms: 0,
         });
-        let report = v1::ReportBackupsRequest { target, keeper, every_ms, latest_ms, leaving: false };
+        let report = v1::ReportBackupsRequest { target, keeper, every_ms, latest_ms, leaving: false, archived_ms: 0 };
         BackupServiceClient::new(served.channel.clone()).report_backups(report).await.expect("is noted");
     }
     assert_eq!(status(&served.channel, u32::MAX).await, first);

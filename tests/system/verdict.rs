@@ -146,8 +146,14 @@ async fn a_clock_that_stepped_and_a_backup_that_is_missing_are_named() {
 
     let target = "/backups".to_owned();
     let keeper = "a program".to_owned();
-    let report =
-        BackupReport { target, keeper, every_ms: 60_000, latest_ms: clock.now_ms() - 3_600_000, leaving: false };
+    let report = BackupReport {
+        target,
+        keeper,
+        every_ms: 60_000,
+        latest_ms: clock.now_ms() - 3_600_000,
+        leaving: false,
+        archived_ms: 0,
+    };
     let deadline = tokio::time::Instant::now() + NAMED_WITHIN;
     served.node.report_backups(&report, deadline).await.expect("is noted");
     let next = next_after(&served, "no new backup in /backups").await;

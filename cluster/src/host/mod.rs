@@ -73,6 +73,7 @@ pub use crate::{
 };
 pub use answerer::Answerer;
 pub use auto_balance::Balancing;
+pub use backup::{LogPart, LogPosition};
 pub use begin::{Begin, Plan};
 pub use config::{DEFAULT_SHARDS, HostConfig, Identity, MachineFactory, ShardStatus};
 pub use confirmed::Confirmed;

@@ -263,8 +263,13 @@ async fn settle_all(target: &Target, mut batch: Batch) {
 
 /// The book's reply to `count` outcomes.
 fn decode_reply(shard: ShardId, reply: &[u8], count: usize, retried: bool) -> SettleResult {
-    let settled =
-        proto::Reply::decode(reply).ok().and_then(|reply| Settled::decode(reply.outcomes, reply.billed_micros));
+    let reply = proto::Reply::decode(reply).ok();
+    if let Some(reply) = &reply
+        && reply.refusal() == proto::Refusal::Restoring
+    {
+        return SettleResult::NotApplied(reply.detail.clone());
+    }
+    let settled = reply.and_then(|reply| Settled::decode(reply.outcomes, reply.billed_micros));
     let Some(settled) = settled.filter(|settled| settled.len() == count) else {
         // A leader with another version has sent a reply that this one cannot read. The batch was applied all the same.
         tracing::error!(%shard, "the leader's reply to a batch of outcomes cannot be decoded");

@@ -5914,6 +5914,13 @@ pub struct BackupStatus {
     /// True if there has been no backup for one and a half times `every_ms`.
     #[prost(bool, tag = "5")]
     pub overdue: bool,
+    /// A restore would have every write that was acknowledged before this time, as of the scheduler's latest report. It is 0
+    /// without an archive.
+    #[prost(uint64, tag = "6")]
+    pub archived_ms: u64,
+    /// How far the archive was behind at that report, in milliseconds. Once reports are missing, it counts up to the present.
+    #[prost(uint64, tag = "7")]
+    pub archive_lag_ms: u64,
 }
 /// A problem or a note for operators.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -7564,7 +7571,7 @@ pub mod cluster_service_server {
 /// The request of DescribeCluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeClusterRequest {}
-/// The response of DescribeCluster. A backup contains no keys, access tokens or certificate authority.
+/// The response of DescribeCluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeClusterResponse {
     /// The cluster's id, 32 hexadecimal digits.
@@ -7624,6 +7631,126 @@ pub struct ShardSummary {
     #[prost(uint32, tag = "4")]
     pub next_incarnation: u32,
 }
+/// The request of ReadSnapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadSnapshotRequest {
+    /// The shard to read. Shards are numbered from 0.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+}
+/// One message of the ReadSnapshot stream.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadSnapshotResponse {
+    /// A batch of records, each as opaque bytes.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub records: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Set only in the last message. Its digest is that of the records.
+    #[prost(message, optional, tag = "2")]
+    pub summary: ::core::option::Option<ShardSummary>,
+}
+/// Identifies an entry of a shard's log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogPosition {
+    /// The entry's index.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The term of the leader that wrote it.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The node id of that leader.
+    #[prost(uint64, tag = "3")]
+    pub node_id: u64,
+}
+/// The request of ReadLog.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadLogRequest {
+    /// The shard to read. Shards are numbered from 0.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The `last` of the previous response. Without it, the response has no commands, and only says where the log ends.
+    #[prost(message, optional, tag = "2")]
+    pub after: ::core::option::Option<LogPosition>,
+}
+/// The response of ReadLog.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadLogResponse {
+    /// The position from the request.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<LogPosition>,
+    /// The commands, in the order of the log.
+    #[prost(message, repeated, tag = "2")]
+    pub commands: ::prost::alloc::vec::Vec<LogCommand>,
+    /// The last entry that the response covers.
+    #[prost(message, optional, tag = "3")]
+    pub last: ::core::option::Option<LogPosition>,
+    /// Every write that was acknowledged before this time lies at or before `last`. It is 0 with `has_more`.
+    #[prost(uint64, tag = "4")]
+    pub complete_ms: u64,
+    /// True if no replica has the entries that follow the position. The caller needs a new snapshot.
+    #[prost(bool, tag = "5")]
+    pub is_missing: bool,
+    /// True if further commands have been committed.
+    #[prost(bool, tag = "6")]
+    pub has_more: bool,
+}
+/// A command in a shard's log.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogCommand {
+    /// The index of its entry. Entries without a command leave gaps.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The command, as opaque bytes.
+    #[prost(bytes = "vec", tag = "2")]
+    pub command: ::prost::alloc::vec::Vec<u8>,
+}
+/// The request of ReadClusterRecords.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadClusterRecordsRequest {
+    /// The `revision` of the records that the caller has, or 0.
+    #[prost(uint64, tag = "1")]
+    pub known_revision: u64,
+}
+/// The response of ReadClusterRecords.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadClusterRecordsResponse {
+    /// The records, unless the caller has them or newer ones.
+    #[prost(message, optional, tag = "1")]
+    pub records: ::core::option::Option<ClusterRecords>,
+    /// A number that grows with each change of the records.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The records have every change that was acknowledged before this time. It is 0 if the node could not confirm that.
+    #[prost(uint64, tag = "3")]
+    pub complete_ms: u64,
+    /// The cluster's feature level.
+    #[prost(uint32, tag = "4")]
+    pub feature_level: u32,
+    /// The cluster's id, 32 hexadecimal digits.
+    #[prost(string, tag = "5")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The cluster's incarnation.
+    #[prost(uint64, tag = "6")]
+    pub incarnation: u64,
+}
+/// What a backup holds beside the shards. It has no access token and no key of a certificate.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClusterRecords {
+    /// The ids of the clusters from which this one was restored, newest first.
+    #[prost(string, repeated, tag = "1")]
+    pub former_cluster_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The settings that all nodes share.
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<ClusterSettings>,
+    /// The tracks that are blocked in all campaigns.
+    #[prost(message, repeated, tag = "3")]
+    pub blocked_tracks: ::prost::alloc::vec::Vec<BlockedTrack>,
+    /// The other records, each as opaque bytes. Send them to RestoreCampaigns as final ledgers.
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    pub records: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The secret keys of placement tokens, as opaque bytes for BeginRestore.
+    #[prost(bytes = "vec", tag = "5")]
+    pub token_keys: ::prost::alloc::vec::Vec<u8>,
+}
 /// The request of BeginRestore.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BeginRestoreRequest {
@@ -7654,6 +7781,9 @@ pub struct BeginRestoreRequest {
     /// The last moment that the backup has, in UTC milliseconds. Statements say that they may lack what was billed after this time.
     #[prost(uint64, tag = "9")]
     pub backup_ms: u64,
+    /// The keys from ClusterRecords, with which the old cluster's tokens still bill. Leave them out for a backup from ReadShard.
+    #[prost(bytes = "vec", tag = "10")]
+    pub token_keys: ::prost::alloc::vec::Vec<u8>,
 }
 /// The response of BeginRestore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7704,11 +7834,14 @@ pub struct FinishRestoreResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResumeClusterRequest {}
 /// The response of ResumeCluster.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResumeClusterResponse {
     /// Whether the cluster was paused before this call.
     #[prost(bool, tag = "1")]
     pub was_paused: bool,
+    /// The owners that stay paused, because they have booked more than their credit.
+    #[prost(string, repeated, tag = "2")]
+    pub uncovered_owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The request of ReportBackups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7728,6 +7861,9 @@ pub struct ReportBackupsRequest {
     /// True if the scheduler is about to exit. The schedule stays, and another scheduler can take over at once.
     #[prost(bool, tag = "5")]
     pub leaving: bool,
+    /// The archive has every write that was acknowledged before this time. 0 means that the scheduler keeps no archive.
+    #[prost(uint64, tag = "6")]
+    pub archived_ms: u64,
 }
 /// The response of ReportBackups.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7753,10 +7889,13 @@ pub mod backup_service_client {
     use tonic::codegen::http::Uri;
     /// Backs up and restores a cluster. Any node can answer for all shards.
     ///
-    /// To make a backup, call DescribeCluster and then ReadShard for each shard. To restore it, call BeginRestore, then
-    /// RestoreCampaigns for each batch of campaigns, and finally FinishRestore. Campaigns are opaque bytes. Send them back
-    /// exactly as ReadShard returned them. The same holds for final ledgers, which also carry all data that feature level 5
-    /// and later levels add.
+    /// `andante backup` calls ReadSnapshot and ReadClusterRecords for a backup, and keeps calling ReadLog for its archive. Only
+    /// that program can replay them. Other programs call DescribeCluster and then ReadShard for each shard. Such a backup cannot
+    /// bill the old cluster's tokens.
+    ///
+    /// To restore a backup, call BeginRestore, then RestoreCampaigns for each batch of campaigns, and finally FinishRestore.
+    /// Campaigns are opaque bytes. Send them back exactly as ReadShard returned them. The same holds for final ledgers, which
+    /// also carry all data that feature level 5 and later levels add.
     #[derive(Debug, Clone)]
     pub struct BackupServiceClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -7881,10 +8020,95 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "ReadShard"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
-        /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It pauses the cluster until ResumeCluster, and replaces the default terms and the settings with those of
-        /// the backup, except the settings for healing and balancing. Finally it locks all shards for everything but the restore.
+        /// Works like ReadShard, but streams the records to which the shard's later commands can be applied. It needs feature
+        /// level 9.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn read_snapshot(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadSnapshotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::ReadSnapshotResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.BackupService/ReadSnapshot",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.BackupService", "ReadSnapshot"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Returns the commands that a shard has committed after a position, up to about 1 MiB. Nodes do not keep their logs
+        /// longer for a caller. It needs feature level 9.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn read_log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadLogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadLogResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.BackupService/ReadLog",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("andante.v1.BackupService", "ReadLog"));
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Returns what a backup holds beside the shards. It needs feature level 9.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        pub async fn read_cluster_records(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadClusterRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadClusterRecordsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Raw;
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.v1.BackupService/ReadClusterRecords",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.v1.BackupService", "ReadClusterRecords"),
+                );
+            crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
+        }
+        /// Prepares a cluster that has no campaigns for a restore. It pauses the cluster until ResumeCluster, replaces the default
+        /// terms and the settings with those of the backup, except the settings for healing and balancing, and locks all shards for
+        /// everything but the restore. It then gives the cluster a higher generation number (its incarnation) than the backup has,
+        /// and waits until every node knows that number.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -7969,6 +8193,8 @@ pub mod backup_service_client {
         }
         /// Lifts the pause with which a cluster starts after a restore, or after a recovery that may lack writes. During that
         /// pause no campaign and no opt-in promotes a track. The call changes the state of no campaign, so a paused one stays paused.
+        /// It first recounts all credit, and an owner that has booked more than its credit stays paused until a later call. With
+        /// many owners, the call may run out of time. A repetition continues the count.
         ///
         /// Safe to repeat.
         pub async fn resume_cluster(
@@ -7995,9 +8221,9 @@ pub mod backup_service_client {
                 .insert(GrpcMethod::new("andante.v1.BackupService", "ResumeCluster"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this once a minute. If several
+        /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this twice a minute. If several
         /// schedulers write to the same target, the cluster chooses one of them to make the backups. Another one takes over
-        /// when the chosen scheduler has not called for five minutes.
+        /// when the chosen scheduler has not called for two minutes.
         ///
         /// Safe to repeat.
         pub async fn report_backups(
@@ -8064,10 +8290,45 @@ pub mod backup_service_server {
             &self,
             request: tonic::Request<super::ReadShardRequest>,
         ) -> std::result::Result<tonic::Response<Self::ReadShardStream>, tonic::Status>;
-        /// Prepares a cluster that has no campaigns for a restore. The call gives the cluster a higher generation number (its
-        /// incarnation) than the backup has, so that tokens of the old cluster cannot bill. It waits until every node knows
-        /// that number. It pauses the cluster until ResumeCluster, and replaces the default terms and the settings with those of
-        /// the backup, except the settings for healing and balancing. Finally it locks all shards for everything but the restore.
+        /// Server streaming response type for the ReadSnapshot method.
+        type ReadSnapshotStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::ReadSnapshotResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Works like ReadShard, but streams the records to which the shard's later commands can be applied. It needs feature
+        /// level 9.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn read_snapshot(
+            &self,
+            request: tonic::Request<super::ReadSnapshotRequest>,
+        ) -> std::result::Result<
+            tonic::Response<Self::ReadSnapshotStream>,
+            tonic::Status,
+        >;
+        /// Returns the commands that a shard has committed after a position, up to about 1 MiB. Nodes do not keep their logs
+        /// longer for a caller. It needs feature level 9.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn read_log(
+            &self,
+            request: tonic::Request<super::ReadLogRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadLogResponse>, tonic::Status>;
+        /// Returns what a backup holds beside the shards. It needs feature level 9.
+        ///
+        /// Safe to repeat. The call changes nothing.
+        async fn read_cluster_records(
+            &self,
+            request: tonic::Request<super::ReadClusterRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadClusterRecordsResponse>,
+            tonic::Status,
+        >;
+        /// Prepares a cluster that has no campaigns for a restore. It pauses the cluster until ResumeCluster, replaces the default
+        /// terms and the settings with those of the backup, except the settings for healing and balancing, and locks all shards for
+        /// everything but the restore. It then gives the cluster a higher generation number (its incarnation) than the backup has,
+        /// and waits until every node knows that number.
         /// If the backup does not fit this cluster, the call fails with NOT_RESTORABLE and changes nothing.
         ///
         /// Safe to repeat.
@@ -8101,6 +8362,8 @@ pub mod backup_service_server {
         >;
         /// Lifts the pause with which a cluster starts after a restore, or after a recovery that may lack writes. During that
         /// pause no campaign and no opt-in promotes a track. The call changes the state of no campaign, so a paused one stays paused.
+        /// It first recounts all credit, and an owner that has booked more than its credit stays paused until a later call. With
+        /// many owners, the call may run out of time. A repetition continues the count.
         ///
         /// Safe to repeat.
         async fn resume_cluster(
@@ -8110,9 +8373,9 @@ pub mod backup_service_server {
             tonic::Response<super::ResumeClusterResponse>,
             tonic::Status,
         >;
-        /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this once a minute. If several
+        /// Tells the cluster how old the latest scheduled backup is. A backup scheduler calls this twice a minute. If several
         /// schedulers write to the same target, the cluster chooses one of them to make the backups. Another one takes over
-        /// when the chosen scheduler has not called for five minutes.
+        /// when the chosen scheduler has not called for two minutes.
         ///
         /// Safe to repeat.
         async fn report_backups(
@@ -8125,10 +8388,13 @@ pub mod backup_service_server {
     }
     /// Backs up and restores a cluster. Any node can answer for all shards.
     ///
-    /// To make a backup, call DescribeCluster and then ReadShard for each shard. To restore it, call BeginRestore, then
-    /// RestoreCampaigns for each batch of campaigns, and finally FinishRestore. Campaigns are opaque bytes. Send them back
-    /// exactly as ReadShard returned them. The same holds for final ledgers, which also carry all data that feature level 5
-    /// and later levels add.
+    /// `andante backup` calls ReadSnapshot and ReadClusterRecords for a backup, and keeps calling ReadLog for its archive. Only
+    /// that program can replay them. Other programs call DescribeCluster and then ReadShard for each shard. Such a backup cannot
+    /// bill the old cluster's tokens.
+    ///
+    /// To restore a backup, call BeginRestore, then RestoreCampaigns for each batch of campaigns, and finally FinishRestore.
+    /// Campaigns are opaque bytes. Send them back exactly as ReadShard returned them. The same holds for final ledgers, which
+    /// also carry all data that feature level 5 and later levels add.
     #[derive(Debug)]
     pub struct BackupServiceServer<T> {
         inner: Arc<T>,
@@ -8293,6 +8559,143 @@ pub mod backup_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.BackupService/ReadSnapshot" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadSnapshotSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::ServerStreamingService<super::ReadSnapshotRequest>
+                    for ReadSnapshotSvc<T> {
+                        type Response = super::ReadSnapshotResponse;
+                        type ResponseStream = T::ReadSnapshotStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadSnapshotRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::read_snapshot(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadSnapshotSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.BackupService/ReadLog" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadLogSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::ReadLogRequest>
+                    for ReadLogSvc<T> {
+                        type Response = super::ReadLogResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::read_log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadLogSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.v1.BackupService/ReadClusterRecords" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadClusterRecordsSvc<T: BackupService>(pub Arc<T>);
+                    impl<
+                        T: BackupService,
+                    > tonic::server::UnaryService<super::ReadClusterRecordsRequest>
+                    for ReadClusterRecordsSvc<T> {
+                        type Response = super::ReadClusterRecordsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadClusterRecordsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as BackupService>::read_cluster_records(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadClusterRecordsSvc(inner);
+                        let codec = crate::unary::Raw;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(crate::unary::Method::new(method), req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -13479,6 +13882,9 @@ pub struct OutcomeResult {
     /// The id of the event's placement. It is empty with INVALID_TOKEN, and if the event's token is malformed.
     #[prost(string, tag = "6")]
     pub placement_id: ::prost::alloc::string::String,
+    /// True with REFUSED_CLOSED if a restore or a recovery has lost the token's reservation. No label pays for the play.
+    #[prost(bool, tag = "7")]
+    pub lost: bool,
 }
 /// The request of Reverse.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -161,6 +161,8 @@ metrics! {
         "Plays that were billed in their campaign's late window";
     unfunded_plays: Counter = "unfunded", "plays",
         "Plays that came in their campaign's late window and were not billed, because no money was free";
+    lost_events: Counter = "lost", "events",
+        "Outcome events that were not billed or recorded, because a restore or a recovery has lost their reservation";
     reversals: CounterBy<v1::ReversalStatus> = "reversal", "plays",
         "Plays that callers asked to reverse, by status. Those with the status `reversed` were credited";
 
@@ -264,6 +266,8 @@ metrics! {
         "Log lines that were dropped because nobody read the node's standard error";
     pub backup_age: Gauge = "backup_age", "seconds",
         "Age of the latest backup of the most overdue backup schedule. It is 0 without a schedule";
+    pub archive_lag: Gauge = "archive_lag", "seconds",
+        "How far the archive of the logs is behind, for the backup schedule that is furthest behind. It is 0 without an archive";
     pub backup_interval: Gauge = "backup_interval", "seconds",
         "Planned time between backups of the most overdue backup schedule. It is 0 without a schedule";
     pub open_operations: Gauge = "open", "operations",
@@ -360,6 +364,7 @@ impl Metrics {
         match result.status() {
             v1::OutcomeStatus::Billed if result.late => _ = self.late_plays.inc(),
             v1::OutcomeStatus::RefusedClosed if result.late => _ = self.unfunded_plays.inc(),
+            v1::OutcomeStatus::RefusedClosed if result.lost => _ = self.lost_events.inc(),
             _ => {}
         }
     }

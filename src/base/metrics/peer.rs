@@ -23,19 +23,22 @@ pub enum PeerCall {
     Vitals,
     /// The campaigns of a shard, for a backup.
     Backup,
+    /// A part of a shard's log, for the archive.
+    Log,
     /// Allowances and weights for this node's cells.
     Exchange,
 }
 
 impl PeerCall {
     /// All calls, in the order of their numbers.
-    pub const ALL: [PeerCall; 7] = [
+    pub const ALL: [PeerCall; 8] = [
         PeerCall::Score,
         PeerCall::Take,
         PeerCall::Read,
         PeerCall::Watch,
         PeerCall::Vitals,
         PeerCall::Backup,
+        PeerCall::Log,
         PeerCall::Exchange,
     ];
 
@@ -48,6 +51,7 @@ impl PeerCall {
             PeerCall::Watch => "watch",
             PeerCall::Vitals => "vitals",
             PeerCall::Backup => "backup",
+            PeerCall::Log => "log",
             PeerCall::Exchange => "exchange",
         }
     }
@@ -61,6 +65,7 @@ impl PeerCall {
             PeerCall::Watch => "andante.peer.v1.RouterService/WatchCatalog",
             PeerCall::Vitals => "andante.peer.v1.RouterService/ReadVitals",
             PeerCall::Backup => "andante.peer.v1.RouterService/BackUpShard",
+            PeerCall::Log => "andante.peer.v1.RouterService/ReadShardLog",
             PeerCall::Exchange => "andante.peer.v1.RouterService/Exchange",
         }
     }

@@ -6,7 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use andante_base::feature;
+use futures::{
+    StreamExt as _, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
 use tokio::{
     sync::mpsc,
     task::spawn_blocking,
@@ -14,9 +18,9 @@ use tokio::{
 };
 
 use crate::{
-    BackupError, BackupSettings, MANIFEST, Manifest, ShardEntry,
-    files::{self, ShardWriter},
-    manifest::FORMAT,
+    ArchiveLink, BackupError, BackupSettings, MANIFEST, Manifest, ShardEntry,
+    files::{self, ShardWriter, blocking},
+    manifest::{CAMPAIGNS_FORMAT, SNAPSHOT_FORMAT, shard_file},
 };
 use andante_api::v1;
 use andante_client::Client;
@@ -30,29 +34,73 @@ const PENDING_PARTS: usize = 8;
 const ATTEMPTS: u32 = 5;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The time for reading the directory's records.
+const RECORDS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Backs up a running cluster to a directory, which is created if necessary. Calls `progress` with the number of
-/// campaigns in each message. After a broken stream, some campaigns are counted twice.
+/// entries in each message. After a broken stream, some entries are counted twice.
 ///
 /// # Errors
 /// See [`BackupError`]. An interrupted backup leaves files without a manifest, and the next backup replaces them.
 #[boxed]
 pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)) -> Result<Manifest, BackupError> {
+    create_linked(client, dir, None, progress).await
+}
+
+/// Works like [`create`](fn@create), for a backup that an archive continues. The archive must already be running.
+pub(crate) async fn create_linked(
+    client: &Client,
+    dir: &Path,
+    archive: Option<ArchiveLink>,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<Manifest, BackupError> {
     let prepared = dir.to_owned();
     blocking(move || prepare(&prepared)).await?;
     let begun = client.describe_cluster().await?;
-    let shards = stream::iter(0..begun.shards).map(|shard| async move {
-        let (entry, ledgers) = back_up(client, dir, shard, progress).await?;
-        let dir = dir.to_owned();
-        blocking(move || entry.with_final_ledgers(&dir, &ledgers)).await
-    });
-    let shards: Vec<ShardEntry> = shards.buffered(CONCURRENT_SHARDS).try_collect().await?;
+    let manifest = if begun.feature_level >= feature::ARCHIVE {
+        Manifest { archive, ..read_snapshots(client, dir, &begun, progress).await? }
+    } else {
+        read_campaigns(client, dir, &begun, progress).await?
+    };
+    let dir = dir.to_owned();
+    blocking(move || manifest.publish(&dir)).await
+}
+
+async fn read_snapshots(
+    client: &Client,
+    dir: &Path,
+    begun: &v1::DescribeClusterResponse,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<Manifest, BackupError> {
+    let recovery = client.server_info().await?.recovery;
+    let shards = read_shards(client, dir, SNAPSHOT_FORMAT, begun.shards, progress).await?;
+    // The feature level is read after the shards, so that it is high enough for all of them.
+    let cluster = client.read_cluster_records(&v1::ReadClusterRecordsRequest::default(), RECORDS_WITHIN).await?;
+    // A recovery replaces the ends of the logs, so the archive from before it does not continue a later snapshot.
+    let is_same = cluster.cluster_id == begun.cluster_id
+        && cluster.incarnation == begun.incarnation
+        && client.server_info().await?.recovery == recovery;
+    if !is_same {
+        return Err(BackupError::Replaced);
+    }
+    let dir = dir.to_owned();
+    let begun_ms = begun.now_ms;
+    blocking(move || Manifest::of_snapshots(&dir, cluster, begun_ms, shards)).await
+}
+
+async fn read_campaigns(
+    client: &Client,
+    dir: &Path,
+    begun: &v1::DescribeClusterResponse,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<Manifest, BackupError> {
+    let shards = read_shards(client, dir, CAMPAIGNS_FORMAT, begun.shards, progress).await?;
     // The feature level is read after the campaigns, so that it is high enough for all of them.
     let v1::DescribeClusterResponse { cluster_id, incarnation, feature_level, settings, .. } =
         client.describe_cluster().await?;
     let blocked = client.list_blocked_tracks(v1::ListBlockedTracksRequest::default()).await?.tracks;
-    let manifest = Manifest {
-        format: FORMAT,
+    Ok(Manifest {
+        format: CAMPAIGNS_FORMAT,
         cluster_id,
         incarnation,
         feature_level,
@@ -62,16 +110,22 @@ pub async fn create(client: &Client, dir: &Path, progress: &(dyn Fn(u64) + Sync)
         campaigns: 0,
         digest: String::new(),
         shards,
+        cluster_records: None,
+        former_cluster_ids: Vec::new(),
+        archive: None,
         checksum: String::new(),
-    };
-    let dir = dir.to_owned();
-    blocking(move || manifest.publish(&dir)).await
+    })
 }
 
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
-) -> Result<T, BackupError> {
-    spawn_blocking(work).await.expect("the task does not panic")
+async fn read_shards(
+    client: &Client,
+    dir: &Path,
+    format: u32,
+    shards: u32,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<Vec<ShardEntry>, BackupError> {
+    let entries = stream::iter(0..shards).map(|shard| back_up(client, dir, format, shard, progress));
+    entries.buffered(CONCURRENT_SHARDS).try_collect().await
 }
 
 /// Creates the directory, or removes the files of an interrupted backup from it. The call blocks.
@@ -94,16 +148,17 @@ pub(crate) fn prepare(dir: &Path) -> Result<(), BackupError> {
     leftovers.iter().try_for_each(|path| fs::remove_file(path).map_err(BackupError::io(path)))
 }
 
-/// Backs up one shard's campaigns, with retries. Also returns the entries of its removed campaigns.
+/// Backs up one shard, with retries.
 async fn back_up(
     client: &Client,
     dir: &Path,
+    format: u32,
     shard: u32,
     progress: &(dyn Fn(u64) + Sync),
-) -> Result<(ShardEntry, Vec<Vec<u8>>), BackupError> {
+) -> Result<ShardEntry, BackupError> {
     let mut attempts = 1;
     loop {
-        match try_back_up(client, dir, shard, progress).await {
+        match try_back_up(client, dir, format, shard, progress).await {
             Err(BackupError::Broken { .. }) if attempts < ATTEMPTS => {
                 attempts += 1;
                 sleep(PAUSE).await;
@@ -113,15 +168,36 @@ async fn back_up(
     }
 }
 
+/// The messages of a shard. Those of a snapshot have its records in place of campaigns.
+async fn open(
+    client: &Client,
+    format: u32,
+    shard: u32,
+) -> Result<BoxStream<'static, Result<v1::ReadShardResponse, String>>, BackupError> {
+    let parts = if format == SNAPSHOT_FORMAT {
+        let as_shard = |v1::ReadSnapshotResponse { records, summary }| v1::ReadShardResponse {
+            campaigns: records,
+            summary,
+            final_ledgers: Vec::new(),
+        };
+        client.read_snapshot(shard).await?.map_ok(as_shard).boxed()
+    } else {
+        client.read_shard(shard).await?.boxed()
+    };
+    Ok(parts.map_err(|status| status.message().to_owned()).boxed())
+}
+
 async fn try_back_up(
     client: &Client,
     dir: &Path,
+    format: u32,
     shard: u32,
     progress: &(dyn Fn(u64) + Sync),
-) -> Result<(ShardEntry, Vec<Vec<u8>>), BackupError> {
+) -> Result<ShardEntry, BackupError> {
     let broken = |why: String| BackupError::Broken { shard, why };
-    let path = dir.join(files::shard_file(shard));
-    let mut parts = client.read_shard(shard).await?;
+    let file = shard_file(format, shard);
+    let path = dir.join(&file);
+    let mut parts = open(client, format, shard).await?;
     let (to_disk, written) = mpsc::channel(PENDING_PARTS);
     let writing = {
         let path = path.clone();
@@ -129,7 +205,7 @@ async fn try_back_up(
     };
     let mut ledgers = Vec::new();
     let summary = loop {
-        let part = parts.message().await.map_err(|status| broken(status.message().to_owned()))?;
+        let part = parts.try_next().await.map_err(broken)?;
         let v1::ReadShardResponse { campaigns, summary, final_ledgers } =
             part.ok_or_else(|| broken("the stream ended early".into()))?;
         if let Some(summary) = summary {
@@ -145,11 +221,16 @@ async fn try_back_up(
     drop(to_disk);
     let writer = writing.await.expect("the task does not panic")?;
     let content = writer.content();
-    if content.campaigns != summary.campaigns || content.digest.to_bytes()[..] != summary.digest {
-        return Err(broken("the campaigns that arrived do not match the node's summary".into()));
+    let lacks_campaigns = format == CAMPAIGNS_FORMAT && content.entries != summary.campaigns;
+    if lacks_campaigns || content.digest.to_bytes()[..] != summary.digest {
+        return Err(broken("the entries that arrived do not match the node's summary".into()));
     }
-    blocking(move || writer.publish().map_err(BackupError::io(&path))).await?;
-    Ok((ShardEntry::new(shard, content, summary.applied_index, summary.next_incarnation), ledgers))
+    let dir = dir.to_owned();
+    blocking(move || {
+        writer.publish().map_err(BackupError::io(&path))?;
+        ShardEntry::new(shard, file, content, &summary).with_final_ledgers(&dir, &ledgers)
+    })
+    .await
 }
 
 fn write(path: &Path, mut parts: mpsc::Receiver<Vec<Vec<u8>>>) -> io::Result<ShardWriter> {

@@ -2,16 +2,12 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use andante_base::{backup_records, blocked::blocked_tracks_of, settings::stored::cluster_settings_of};
-use prost::Message as _;
+use andante_api::v1;
+use andante_base::backup_records;
+use andante_campaign::book::Book;
 use serde::Serialize;
 
-use crate::{
-    BackupError, BackupSettings, Manifest, ShardEntry, create,
-    files::{self, ShardWriter},
-    manifest::{FORMAT, cluster_id_text},
-    stopped_book::StoppedBook,
-};
+use crate::{BackupError, Manifest, ShardEntry, create, files, stopped_book::StoppedBook};
 use andante_cluster::{
     ShardId,
     env::Env,
@@ -53,76 +49,42 @@ pub fn create_offline(
                 let _ = fs::remove_dir(dir);
             }
         })?;
-    let failed = |why: String| OfflineError::Failed { path: data_dir.to_owned(), why };
-    let directory = survivors.directory();
-    let cluster = directory
-        .cluster
-        .clone()
-        .ok_or_else(|| failed("the node has not received the cluster's metadata yet".into()))?;
-    let settings = cluster_settings_of(directory).map_err(|error| failed(format!("{error:#}")))?;
-    let mut records = backup_records::entries_of(directory, settings.clone());
-    let blocked = blocked_tracks_of(directory).into_iter().filter(|block| block.owner.is_empty());
-    let mut manifest = Manifest {
-        format: FORMAT,
-        cluster_id: cluster_id_text(cluster.id),
-        incarnation: cluster.incarnation,
-        feature_level: cluster.feature_level,
-        begun_ms: 0,
-        settings: BackupSettings::new(settings.into(), cluster.feature_level),
-        blocked_tracks: blocked.map(Into::into).collect(),
-        campaigns: 0,
-        digest: String::new(),
-        shards: Vec::new(),
-        checksum: String::new(),
-    };
+    let cluster = backup_records::cluster_records(survivors.directory(), 0)
+        .map_err(|error| OfflineError::Failed { path: data_dir.to_owned(), why: format!("{error:#}") })?;
+    let mut latest_ms = 0;
+    let mut shards = Vec::new();
     let mut read = Vec::new();
     for shard in survivors.shards() {
         let mut machine = StoppedBook::default();
         let summary = survivors.restore(shard, &mut machine)?;
         if summary.best.is_some() {
-            manifest.begun_ms = manifest.begun_ms.max(machine.latest_ms());
-            let applied = summary.applied.unwrap_or(0);
-            let records = std::mem::take(&mut records);
-            let entry = write(dir, shard, applied, machine, records, cluster.feature_level)?;
-            progress(entry.campaigns);
-            manifest.shards.push(entry);
+            latest_ms = latest_ms.max(machine.latest_ms());
+            shards.push(write(dir, shard, summary.applied.unwrap_or(0), &machine.book)?);
+            progress(machine.book.len() as u64);
         }
         let more_on = summary.may_have_more();
         let applied_index = summary.applied;
         let left_out = summary.left_out();
         read.push(ReadShard { shard: shard.0, applied_index, left_out, more_on });
     }
-    // A node without any shard still has the directory's records.
-    if !records.is_empty() {
-        manifest.shards.push(write(dir, ShardId(0), 0, StoppedBook::default(), records, cluster.feature_level)?);
-    }
     // This removes the temporary copy of the node's data from the backup directory.
     drop(survivors);
-    Ok((manifest.publish(dir)?, read))
+    Ok((Manifest::of_snapshots(dir, cluster, latest_ms, shards)?.publish(dir)?, read))
 }
 
-fn write(
-    dir: &Path,
-    shard: ShardId,
-    applied: u64,
-    machine: StoppedBook,
-    mut entries: Vec<Vec<u8>>,
-    level: u32,
-) -> Result<ShardEntry, BackupError> {
-    let StoppedBook { book, .. } = machine;
+fn write(dir: &Path, shard: ShardId, applied_index: u64, book: &Book) -> Result<ShardEntry, BackupError> {
     if book.is_restoring() {
         let why = "a restore into this shard was started but not finished".into();
         return Err(BackupError::Broken { shard: shard.0, why });
     }
-    let path = dir.join(files::shard_file(shard.0));
-    let io = || BackupError::io(&path);
-    let mut writer = ShardWriter::create(path.clone()).map_err(io())?;
-    let backup = book.back_up();
-    for campaign in backup.campaigns() {
-        writer.write(&campaign.encode_to_vec()).map_err(io())?;
-    }
-    let content = writer.content();
-    writer.publish().map_err(io())?;
-    entries.extend(backup_records::entries_of_shard(&backup).filter(|_| level >= backup_records::MANIFEST_LEVEL));
-    ShardEntry::new(shard.0, content, applied, backup.next_incarnation).with_final_ledgers(dir, &entries)
+    let file = files::snapshot_file(shard.0);
+    let path = dir.join(&file);
+    let content = files::write_entries(&path, backup_records::snapshot_of(book)).map_err(BackupError::io(&path))?;
+    let summary = v1::ShardSummary {
+        applied_index,
+        campaigns: book.len() as u64,
+        next_incarnation: book.next_incarnation(),
+        digest: Vec::new(),
+    };
+    Ok(ShardEntry::new(shard.0, file, content, &summary))
 }

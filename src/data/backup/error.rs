@@ -23,20 +23,18 @@ pub enum BackupError {
     /// The directory does not exist.
     #[error("the directory {} does not exist", .0.display())]
     Missing(PathBuf),
-    /// The directory is the target of a schedule, which keeps each backup in a folder of its own.
-    #[error("{} holds the backups of a schedule. Name one of its folders, such as {}", dir.display(), dir.join(newest).display())]
-    Several {
-        /// The directory that the user named.
-        dir: PathBuf,
-        /// The name of the backup with the latest date.
-        newest: String,
-    },
     /// The backup is incomplete or damaged. The list has one entry for each problem.
     #[error("the backup is incomplete or damaged:{}", Lines(.0))]
     Damaged(Vec<String>),
     /// The cluster has this feature level, so some of its nodes may ignore the pause of a restore. Nothing was changed.
     #[error("the cluster has feature level {0}, which is too low for a restore by this program. {FINISH_UPGRADE}")]
     CannotPause(u32),
+    /// The backup has commands or records of this feature level, which the program does not know. Nothing was changed.
+    #[error("the backup has feature level {0}, which this program cannot replay. Use the version that the nodes run")]
+    Newer(u32),
+    /// The cluster was recovered or restored during the backup, so its shards may not fit together. Try again.
+    #[error("the cluster was recovered or restored during the backup")]
+    Replaced,
     /// A file can't be read or written.
     #[error("{}: {source}", path.display())]
     Io {

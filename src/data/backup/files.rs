@@ -9,15 +9,26 @@ use std::{
 
 use andante_api::BACKUP_MESSAGE_BYTES_MAX;
 use andante_campaign::backup::LedgersDigest;
+use tempfile::TempDir;
+
+use crate::BackupError;
 
 /// Extension of an incomplete file.
 const PART: &str = "part";
 /// Size of the buffers for reading and writing.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Name of a shard's file.
+/// Name of the file with the directory's records.
+pub(crate) const CLUSTER_FILE: &str = "cluster.records";
+
+/// Name of the file with a shard's campaigns.
 pub(crate) fn shard_file(shard: u32) -> String {
     format!("shard-{shard:03}.campaigns")
+}
+
+/// Name of the file with the records of a shard's book.
+pub(crate) fn snapshot_file(shard: u32) -> String {
+    format!("shard-{shard:03}.snapshot")
 }
 
 /// Name of the file with a shard's final ledgers.
@@ -37,6 +48,12 @@ pub(crate) fn private_dir(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Creates a folder under TMPDIR that only its owner can read, and that is removed with the result.
+pub(crate) fn temporary_dir() -> Result<TempDir, BackupError> {
+    let created = tempfile::Builder::new().prefix("andante-").permissions(Permissions::from_mode(0o700)).tempdir();
+    created.map_err(BackupError::io(&std::env::temp_dir()))
+}
+
 /// Creates or empties a file that only its owner can read.
 pub(crate) fn private_file(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
@@ -44,8 +61,8 @@ pub(crate) fn private_file(path: &Path) -> io::Result<File> {
 
 /// Returns whether an interrupted backup may leave a file with this name.
 pub(crate) fn is_leftover(name: &str) -> bool {
-    name.starts_with("shard-") && [".campaigns", ".ledgers", ".part"].iter().any(|end| name.ends_with(end))
-        || name == "manifest.part"
+    name.starts_with("shard-") && [".campaigns", ".snapshot", ".ledgers", ".part"].iter().any(|end| name.ends_with(end))
+        || [CLUSTER_FILE, "cluster.part", "manifest.part"].contains(&name)
 }
 
 /// A file that is renamed to its final name once it is complete and durable.
@@ -76,12 +93,12 @@ pub(crate) fn write(path: PathBuf, content: &[u8]) -> io::Result<()> {
     pending.publish()
 }
 
-/// The size, checksum, number of campaigns and ledger digest of a shard's file.
+/// The size, checksum, number of entries and digest of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Content {
     pub(crate) bytes: u64,
     pub(crate) checksum: String,
-    pub(crate) campaigns: u64,
+    pub(crate) entries: u64,
     pub(crate) digest: LedgersDigest,
 }
 
@@ -89,7 +106,7 @@ pub(crate) struct Content {
 struct Tally {
     hash: blake3::Hasher,
     bytes: u64,
-    campaigns: u64,
+    entries: u64,
     digest: LedgersDigest,
 }
 
@@ -100,13 +117,13 @@ impl Tally {
     }
 
     fn content(&self) -> Content {
-        let Self { hash, bytes, campaigns, digest } = self;
+        let Self { hash, bytes, entries, digest } = self;
         let checksum = hash.finalize().to_string();
-        Content { bytes: *bytes, checksum, campaigns: *campaigns, digest: *digest }
+        Content { bytes: *bytes, checksum, entries: *entries, digest: *digest }
     }
 }
 
-/// Writes a shard's campaigns or final ledgers.
+/// Writes a file of entries, which are campaigns, final ledgers or records.
 pub(crate) struct ShardWriter {
     pending: PendingFile,
     tally: Tally,
@@ -117,15 +134,14 @@ impl ShardWriter {
         Ok(Self { pending: PendingFile::create(path)?, tally: Tally::default() })
     }
 
-    pub(crate) fn write(&mut self, campaign: &[u8]) -> io::Result<()> {
-        let length =
-            u32::try_from(campaign.len()).map_err(|_| io::Error::other("a campaign exceeds the size limit"))?;
-        for bytes in [&length.to_be_bytes()[..], campaign] {
+    pub(crate) fn write(&mut self, entry: &[u8]) -> io::Result<()> {
+        let length = u32::try_from(entry.len()).map_err(|_| io::Error::other("an entry exceeds the size limit"))?;
+        for bytes in [&length.to_be_bytes()[..], entry] {
             self.tally.add_bytes(bytes);
             self.pending.file.write_all(bytes)?;
         }
-        self.tally.campaigns += 1;
-        self.tally.digest = self.tally.digest + LedgersDigest::of(campaign);
+        self.tally.entries += 1;
+        self.tally.digest = self.tally.digest + LedgersDigest::of(entry);
         Ok(())
     }
 
@@ -139,7 +155,7 @@ impl ShardWriter {
     }
 }
 
-/// Reads a shard's file.
+/// Reads a file of entries.
 pub(crate) struct ShardReader {
     file: BufReader<File>,
     tally: Tally,
@@ -151,7 +167,7 @@ impl ShardReader {
         Ok(Self { file, tally: Tally::default() })
     }
 
-    /// Returns the next campaign, or `None` at the end of the file. Do not call it again after an error.
+    /// Returns the next entry, or `None` at the end of the file. Do not call it again after an error.
     pub(crate) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut length = [0; 4];
         let read = self.file.read(&mut length)?;
@@ -161,18 +177,18 @@ impl ShardReader {
         self.file.read_exact(&mut length[read..])?;
         let bytes = u32::from_be_bytes(length) as usize;
         if bytes > BACKUP_MESSAGE_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a campaign exceeds the size limit"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "an entry exceeds the size limit"));
         }
-        let mut campaign = vec![0; bytes];
-        self.file.read_exact(&mut campaign)?;
+        let mut entry = vec![0; bytes];
+        self.file.read_exact(&mut entry)?;
         self.tally.add_bytes(&length);
-        self.tally.add_bytes(&campaign);
-        self.tally.campaigns += 1;
-        self.tally.digest = self.tally.digest + LedgersDigest::of(&campaign);
-        Ok(Some(campaign))
+        self.tally.add_bytes(&entry);
+        self.tally.entries += 1;
+        self.tally.digest = self.tally.digest + LedgersDigest::of(&entry);
+        Ok(Some(entry))
     }
 
-    /// Summary of the campaigns read so far.
+    /// Summary of the entries read so far.
     pub(crate) fn content(&self) -> Content {
         self.tally.content()
     }
@@ -183,4 +199,20 @@ pub(crate) fn checksum(path: &Path) -> io::Result<String> {
     let mut hash = blake3::Hasher::new();
     io::copy(&mut File::open(path)?, &mut hash)?;
     Ok(hash.finalize().to_string())
+}
+
+/// Writes all entries into a new file.
+pub(crate) fn write_entries(path: &Path, entries: impl IntoIterator<Item = Vec<u8>>) -> io::Result<Content> {
+    let mut writer = ShardWriter::create(path.to_owned())?;
+    for entry in entries {
+        writer.write(&entry)?;
+    }
+    let content = writer.content();
+    writer.publish()?;
+    Ok(content)
+}
+
+/// Runs work with files on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("the task does not panic")
 }

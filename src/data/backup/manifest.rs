@@ -3,23 +3,26 @@
 use std::path::Path;
 
 use andante_base::backup_records::holds_records;
+use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     BackupError, BackupSettings,
-    files::{self, Content, ShardWriter},
-    store::listing::is_backup_name,
+    files::{self, CLUSTER_FILE, Content, ShardReader},
+    store::listing::is_archive_name,
 };
 use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;
 
 /// Name of the manifest's file.
 pub const MANIFEST: &str = "manifest.json";
-/// The current format.
-pub(crate) const FORMAT: u32 = 1;
+/// The format of a backup with campaigns, which clusters below feature level 9 give.
+pub(crate) const CAMPAIGNS_FORMAT: u32 = 1;
+/// The format of a backup with snapshots.
+pub(crate) const SNAPSHOT_FORMAT: u32 = 2;
 
-/// Describes a backup and lists its files. Its fields are those of feature level 4, so that every later program can
-/// read it. Newer data is in the [records](andante_base::backup_records) among the final ledgers.
+/// Describes a backup and lists its files. Later feature levels add no field, so that every program that knows a format
+/// can read it. Their data is in the [records](andante_base::backup_records).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
@@ -36,17 +39,46 @@ pub struct Manifest {
     pub begun_ms: u64,
     /// The cluster's settings.
     pub settings: BackupSettings,
-    /// The tracks that no campaign may promote.
+    /// The tracks that no campaign may promote. Format 2 has them among the cluster's records.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blocked_tracks: Vec<BackupBlock>,
     /// Number of campaigns.
     pub campaigns: u64,
-    /// The digest of the ledgers of all campaigns. It does not depend on the number of shards.
+    /// The sum of the shards' digests.
     pub digest: String,
     /// One entry for each shard's file.
     pub shards: Vec<ShardEntry>,
+    /// The file with the directory's records. Only format 2 has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_records: Option<FileEntry>,
+    /// The ids of the clusters from which this one was restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_cluster_ids: Vec<String>,
+    /// Where the archive continues the backup, if a scheduler has made it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveLink>,
     /// BLAKE3 hash of the fields above.
     pub checksum: String,
+}
+
+/// The size and the checksum of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FileEntry {
+    /// Length of the file.
+    pub bytes: u64,
+    /// BLAKE3 hash of the file.
+    pub checksum: String,
+}
+
+/// The place in an [archive](crate::archive) from which a backup needs it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ArchiveLink {
+    /// The archive's folder in the target.
+    pub folder: String,
+    /// The number of the first file that had not been written when the backup began.
+    pub first_file: u64,
 }
 
 /// A blocked track in a manifest.
@@ -108,7 +140,7 @@ pub struct ShardEntry {
     pub next_incarnation: u32,
     /// Number of campaigns.
     pub campaigns: u64,
-    /// Digest of their ledgers.
+    /// The digest of the file's entries.
     pub digest: String,
     /// The final ledgers, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -116,9 +148,9 @@ pub struct ShardEntry {
 }
 
 impl ShardEntry {
-    pub(crate) fn new(shard: u32, content: Content, applied_index: u64, next_incarnation: u32) -> Self {
-        let Content { bytes, checksum, campaigns, digest } = content;
-        let file = files::shard_file(shard);
+    pub(crate) fn new(shard: u32, file: String, content: Content, summary: &v1::ShardSummary) -> Self {
+        let Content { bytes, checksum, digest, .. } = content;
+        let &v1::ShardSummary { applied_index, campaigns, next_incarnation, .. } = summary;
         let digest = digest.to_string();
         Self { shard, file, bytes, checksum, applied_index, next_incarnation, campaigns, digest, final_ledgers: None }
     }
@@ -129,19 +161,16 @@ impl ShardEntry {
             return Ok(self);
         }
         let path = dir.join(files::ledgers_file(self.shard));
-        let written = ShardWriter::create(path.clone()).and_then(|mut writer| {
-            ledgers.iter().try_for_each(|ledger| writer.write(ledger))?;
-            let content = writer.content();
-            writer.publish().map(|()| content)
-        });
+        let written = files::write_entries(&path, ledgers.iter().cloned());
         let Content { bytes, checksum, .. } = written.map_err(BackupError::io(&path))?;
         let ledgers = ledgers.iter().filter(|entry| !holds_records(entry)).count() as u64;
         Ok(Self { final_ledgers: Some(LedgersEntry { bytes, checksum, ledgers }), ..self })
     }
 
     /// The shard's files. Their names follow from its number, so a manifest cannot name a path of its own choice.
-    pub(crate) fn files(&self) -> impl Iterator<Item = ListedFile<'_>> {
-        let campaigns = ListedFile { name: files::shard_file(self.shard), bytes: self.bytes, checksum: &self.checksum };
+    fn files(&self, format: u32) -> impl Iterator<Item = ListedFile<'_>> {
+        let campaigns =
+            ListedFile { name: shard_file(format, self.shard), bytes: self.bytes, checksum: &self.checksum };
         let ledgers = self.final_ledgers.iter().map(|LedgersEntry { bytes, checksum, .. }| ListedFile {
             name: files::ledgers_file(self.shard),
             bytes: *bytes,
@@ -151,9 +180,9 @@ impl ShardEntry {
     }
 }
 
-/// Formats the id of a cluster as the API does.
-pub(crate) fn cluster_id_text(id: [u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(id))
+/// The name of a shard's main file in a backup of this format.
+pub(crate) fn shard_file(format: u32, shard: u32) -> String {
+    if format == SNAPSHOT_FORMAT { files::snapshot_file(shard) } else { files::shard_file(shard) }
 }
 
 fn damaged(why: String) -> BackupError {
@@ -161,6 +190,43 @@ fn damaged(why: String) -> BackupError {
 }
 
 impl Manifest {
+    /// Writes the directory's records into `dir`, and returns the unpublished manifest of a backup with these snapshots.
+    /// The call blocks.
+    pub(crate) fn of_snapshots(
+        dir: &Path,
+        cluster: v1::ReadClusterRecordsResponse,
+        begun_ms: u64,
+        shards: Vec<ShardEntry>,
+    ) -> Result<Self, BackupError> {
+        let path = dir.join(CLUSTER_FILE);
+        let written = files::write_entries(&path, [cluster.encode_to_vec()]).map_err(BackupError::io(&path))?;
+        let records = cluster.records.unwrap_or_default();
+        Ok(Self {
+            format: SNAPSHOT_FORMAT,
+            cluster_id: cluster.cluster_id,
+            incarnation: cluster.incarnation,
+            feature_level: cluster.feature_level,
+            begun_ms,
+            settings: BackupSettings::new(records.settings.unwrap_or_default(), cluster.feature_level),
+            blocked_tracks: Vec::new(),
+            campaigns: 0,
+            digest: String::new(),
+            shards,
+            cluster_records: Some(FileEntry { bytes: written.bytes, checksum: written.checksum }),
+            former_cluster_ids: records.former_cluster_ids,
+            archive: None,
+            checksum: String::new(),
+        })
+    }
+
+    /// Reads the directory's records from a backup of format 2. The call blocks.
+    pub(crate) fn read_cluster_records(dir: &Path) -> Result<v1::ReadClusterRecordsResponse, BackupError> {
+        let path = dir.join(CLUSTER_FILE);
+        let entry = ShardReader::open(&path).and_then(|mut reader| reader.next()).map_err(BackupError::io(&path))?;
+        v1::ReadClusterRecordsResponse::decode(&entry.unwrap_or_default()[..])
+            .map_err(|error| BackupError::Damaged(vec![format!("{CLUSTER_FILE}: {error}")]))
+    }
+
     /// Computes the totals and the checksum and writes the manifest, which completes the backup. The call blocks.
     pub(crate) fn publish(mut self, dir: &Path) -> Result<Self, BackupError> {
         let digest = |shard: &ShardEntry| shard.digest.parse::<LedgersDigest>().expect("the digest was just encoded");
@@ -189,14 +255,18 @@ impl Manifest {
         self.files().iter().map(|file| file.bytes).sum()
     }
 
-    /// The number of final ledgers of deleted campaigns.
+    /// The number of final ledgers of deleted campaigns in a backup of format 1.
     pub fn final_ledgers(&self) -> u64 {
         self.shards.iter().flat_map(|shard| &shard.final_ledgers).map(|entry| entry.ledgers).sum()
     }
 
     /// All files except the manifest.
     pub(crate) fn files(&self) -> Vec<ListedFile<'_>> {
-        self.shards.iter().flat_map(ShardEntry::files).collect()
+        let mut listed: Vec<ListedFile<'_>> = self.shards.iter().flat_map(|shard| shard.files(self.format)).collect();
+        if let Some(FileEntry { bytes, checksum }) = &self.cluster_records {
+            listed.push(ListedFile { name: CLUSTER_FILE.to_owned(), bytes: *bytes, checksum });
+        }
+        listed
     }
 
     /// Reads the manifest in a directory.
@@ -210,16 +280,7 @@ impl Manifest {
         let text = match std::fs::read(dir.join(MANIFEST)) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let mut folders: Vec<String> = std::fs::read_dir(dir)
-                    .map_err(BackupError::io(dir))?
-                    .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
-                    .filter(|name| is_backup_name(name) && dir.join(name).join(MANIFEST).is_file())
-                    .collect();
-                folders.sort_unstable();
-                return Err(match folders.pop() {
-                    Some(newest) => BackupError::Several { dir: dir.to_owned(), newest },
-                    None => damaged("the file is missing, so this directory holds no complete backup".into()),
-                });
+                return Err(damaged("the file is missing, so this directory holds no complete backup".into()));
             }
             Err(error) => return Err(BackupError::io(&dir.join(MANIFEST))(error)),
         };
@@ -229,14 +290,17 @@ impl Manifest {
     pub(crate) fn parse(text: &[u8]) -> Result<Self, BackupError> {
         // The version is read first, because it is the only field that every format has.
         let format = serde_json::from_slice::<serde_json::Value>(text).ok().and_then(|json| json["format"].as_u64());
-        if let Some(format) = format.filter(|format| *format > FORMAT.into()) {
+        if let Some(format) = format.filter(|format| *format > SNAPSHOT_FORMAT.into()) {
             return Err(damaged(format!(
-                "the backup has format {format}, but this program reads only format {FORMAT}. Upgrade Andante"
+                "the backup has format {format}, but this program reads only formats up to {SNAPSHOT_FORMAT}. Upgrade Andante"
             )));
         }
         let manifest: Self = serde_json::from_slice(text).map_err(|error| damaged(error.to_string()))?;
         if manifest.checksum != manifest.hash().to_string() {
             return Err(damaged("the checksum does not match, so the file has been changed".into()));
+        }
+        if manifest.archive.as_ref().is_some_and(|link| !is_archive_name(&link.folder)) {
+            return Err(damaged("the name of the archive's folder is invalid".into()));
         }
         Ok(manifest)
     }

@@ -1,13 +1,12 @@
 //! Recovers a cluster from one stopped node after the majority of its nodes is permanently lost.
 //!
-//! 1. [`Recovery::inspect`] reads the data of the stopped nodes and changes nothing. Its [`Report`] says what may be
-//!    lost and how much money will be held back.
+//! 1. [`Recovery::inspect`] reads the data of the stopped nodes and changes nothing. Its [`Report`] says what may be lost.
 //! 2. [`Recovery::force_single_node`] turns the first of these nodes into a cluster of its own. Each shard is taken
 //!    from the most recent replica that is not an old copy.
 //!
-//! If the recovery may lack writes, [`Book::hold_back`] reserves the money that the lost nodes may have spent in their last
-//! moments. The cluster also loses all its access tokens, because some may have been revoked. No data can show how long the
-//! lost nodes went on serving, so the cluster starts paused unless the operator confirms the time of the loss.
+//! If the recovery may lack writes, [`Book::continue_after_loss`] prepares each book for the plays that are reported again.
+//! The cluster also loses all its access tokens, because some may have been revoked. No data can show how long the lost nodes
+//! went on serving, so the cluster starts paused unless the operator confirms the time of the loss.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,30 +14,18 @@ use std::{
 };
 
 use andante_base::{
-    access::token_settings,
-    blocked::{PAUSE_SETTING, PAUSED},
-    feature,
-    settings::{CLOSE_GRACE_MAX_MS, SKEW_MARGIN_MAX_MS},
+    access::token_settings, backup_records::cluster_id_text, blocked::PAUSE_SETTING, feature, records::Pause,
 };
+use prost::Message as _;
 use serde::Serialize;
 
-use crate::{
-    manifest::cluster_id_text,
-    stopped_book::{StoppedBook, describe},
-};
-use andante_campaign::book::{Book, Loss, RecoveredBook, RestoreError};
+use crate::stopped_book::{StoppedBook, describe};
+use andante_campaign::book::{Book, Loss};
 use andante_cluster::{
     Record, ShardId,
     env::Env,
     host::offline::{OfflineError, OwnWrites, ReplayLimit, ReplicaSummary, Survivors},
 };
-
-/// A book below this feature level cannot note the time that a recovery has lost.
-const JOURNAL_LEVEL: u32 = 5;
-
-/// Leader changes and clock skew delay the closing of an allowance by less than this. An allowance that is overdue for
-/// longer shows that its replica had stopped following the log.
-const CLOSE_DELAY_MAX_MS: u64 = 2 * (CLOSE_GRACE_MAX_MS + SKEW_MARGIN_MAX_MS);
 
 /// The input of a recovery.
 #[derive(Debug, Clone)]
@@ -99,14 +86,6 @@ pub enum RecoverError {
          --prefer NODE. The writes that only the other side has are then lost"
     )]
     Forked(Vec<Fork>),
-    /// The state of a shard breaks an invariant. Nothing was changed.
-    #[error("the data of shard {shard} is inconsistent: {source}")]
-    Shard {
-        /// The number of the shard.
-        shard: u32,
-        /// The broken invariant.
-        source: RestoreError,
-    },
 }
 
 /// The surviving replicas of the directory or of a shard.
@@ -130,23 +109,8 @@ pub struct ShardReport {
     /// Its surviving replicas.
     #[serde(flatten)]
     pub surviving: SurvivingReplicas,
-    /// Whether the replica had stopped following the log, or is an old copy. All free money is then held back.
-    pub was_behind: bool,
     /// The number of its campaigns.
     pub campaigns: u64,
-    /// The money that is held back from these campaigns.
-    pub held_back_micros: u64,
-}
-
-/// The effect of a recovery on one campaign.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct CampaignReport {
-    /// The name of the campaign.
-    pub campaign: String,
-    /// All money that is reserved after the recovery.
-    pub micros: u64,
-    /// When the money that has not been billed becomes free, in UTC milliseconds.
-    pub until_ms: u64,
 }
 
 /// What has survived of a cluster, and what a recovery costs.
@@ -168,8 +132,6 @@ pub struct Report {
     pub shards: Vec<ShardReport>,
     /// The shards of which one side was chosen with `--prefer`.
     pub forks: Vec<Fork>,
-    /// One entry for each campaign from which money is held back.
-    pub held_back: Vec<CampaignReport>,
 }
 
 /// A recovery that is prepared but not yet carried out. The stopped nodes cannot start while this value exists.
@@ -177,6 +139,8 @@ pub struct Recovery {
     survivors: Survivors,
     books: BTreeMap<ShardId, Book>,
     report: Report,
+    /// The time of the recovery.
+    now_ms: u64,
 }
 
 impl From<&ReplicaSummary> for SurvivingReplicas {
@@ -234,7 +198,7 @@ impl Recovery {
         let may_lack_writes = may_be_old || !forks.is_empty() || !is_whole;
 
         let mut report = Report {
-            cluster_id: directory.cluster.as_ref().map_or(String::new(), |cluster| cluster_id_text(cluster.id)),
+            cluster_id: directory.cluster.as_ref().map_or(String::new(), |cluster| cluster_id_text(&cluster.id)),
             node_id,
             removed: directory.nodes.keys().copied().filter(|node| *node != node_id).collect(),
             latest_ms,
@@ -242,41 +206,30 @@ impl Recovery {
             directory: survivors.directory_summary().into(),
             shards: Vec::new(),
             forks,
-            held_back: Vec::new(),
         };
         let mut books = BTreeMap::new();
-        let has_journal = feature::level(directory) >= JOURNAL_LEVEL;
-        let until_ms = env.clock.now_ms().max(latest_ms);
+        let now_ms = env.clock.now_ms().max(latest_ms);
         for (shard, summary, machine) in found {
-            let uncommitted_feed_rows = machine.feed_rows_after(summary.committed);
-            let followed_until_ms = machine.latest_ms();
-            let StoppedBook { book, .. } = machine;
             let is_forked = report.forks.iter().any(|fork| fork.shard == shard.0);
             let loss = Loss {
-                is_complete: summary.is_complete && !may_be_old,
-                served_longer: is_old_copy(&summary) || is_forked,
-                overdue_before_ms: latest_ms.saturating_sub(CLOSE_DELAY_MAX_MS),
                 // The time at which a fork began is not known.
-                lost_ms: has_journal.then_some((if is_forked { 0 } else { followed_until_ms }, until_ms)),
-                uncommitted_feed_rows,
+                from_ms: if is_forked { 0 } else { machine.latest_ms() },
+                until_ms: now_ms,
+                feature_level: feature::level(directory),
+                uncommitted_feed_rows: machine.feed_rows_after(summary.committed),
             };
-            let RecoveredBook { book, was_behind, held_back } =
-                book.hold_back(loss).map_err(|source| RecoverError::Shard { shard: shard.0, source })?;
+            let StoppedBook { mut book, .. } = machine;
+            if may_be_old || is_forked || is_old_copy(&summary) || !summary.is_complete {
+                book.continue_after_loss(&loss);
+            }
             report.shards.push(ShardReport {
                 shard: shard.0,
                 surviving: (&summary).into(),
-                was_behind,
                 campaigns: book.len() as u64,
-                held_back_micros: held_back.iter().map(|held| held.micros).sum(),
             });
-            report.held_back.extend(held_back.into_iter().map(|held| CampaignReport {
-                campaign: held.campaign,
-                micros: held.micros,
-                until_ms: held.until_ms,
-            }));
             books.insert(shard, book);
         }
-        Ok(Self { survivors, books, report })
+        Ok(Self { survivors, books, report, now_ms })
     }
 
     /// Returns what has survived and what the recovery will cost.
@@ -286,18 +239,17 @@ impl Recovery {
 
     /// Turns the node into a cluster of its own, and saves the report as `recovered.json` in its data directory.
     /// `is_current` says that the operator has confirmed [`Report::latest_ms`] as the time of the loss, so that the
-    /// cluster needs no pause. Returns the folder that holds the node's previous data. The call blocks.
+    /// cluster resumes by itself once it has counted all credit. Returns the folder that holds the node's previous data. The call blocks.
     ///
     /// # Errors
     /// See [`RecoverError`].
     pub fn force_single_node(self, is_current: bool) -> Result<PathBuf, RecoverError> {
-        let Self { survivors, mut books, report } = self;
+        let Self { survivors, mut books, report, now_ms } = self;
         let mut settings = BTreeMap::new();
         if report.may_lack_writes {
             settings.extend(token_settings().map(|name| (name, None)));
-        }
-        if report.may_lack_writes && !is_current {
-            settings.insert(PAUSE_SETTING.to_owned(), Some(PAUSED.to_vec()));
+            let pause = Pause { is_confirmed: is_current, ..Pause::of_all(now_ms) };
+            settings.insert(PAUSE_SETTING.to_owned(), Some(pause.encode_to_vec()));
         }
         let report = serde_json::to_vec_pretty(&report).expect("a report is JSON");
         // Each book is dropped as soon as it is written, to save memory.

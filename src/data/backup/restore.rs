@@ -1,15 +1,16 @@
 //! Restores a backup into a new cluster.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use andante_base::feature::CLUSTER_PAUSE;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tempfile::TempDir;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 use crate::{
-    BackupError, Manifest,
-    files::{self, ShardReader},
-    verify,
+    BackupError, Verified,
+    files::{self, CLUSTER_FILE, ShardReader, blocking},
+    verify::verify_each,
 };
 use andante_api::v1::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, RestoreCampaignsRequest};
 use andante_campaign::backup::LedgersDigest;
@@ -23,8 +24,8 @@ const CONCURRENT_BATCHES: usize = 4;
 /// The result of a restore or its dry run.
 #[derive(Debug, Clone)]
 pub struct Restored {
-    /// The manifest of the restored backup.
-    pub manifest: Manifest,
+    /// What was brought back.
+    pub backup: Verified,
     /// The cluster's new incarnation.
     pub incarnation: u64,
     /// The number of shards in the new cluster.
@@ -33,10 +34,31 @@ pub struct Restored {
     pub repeated: bool,
 }
 
-/// Restores a backup into a cluster that has no campaigns. With `dry_run`, it only checks that a restore is possible.
+/// The files whose entries a restore sends.
+struct Prepared {
+    backup: Verified,
+    /// The first request, without `dry_run`.
+    begin: BeginRestoreRequest,
+    /// The digest of the campaigns.
+    digest: LedgersDigest,
+    campaign_files: Vec<PathBuf>,
+    other_files: Vec<PathBuf>,
+    /// The folder with the replayed entries, which is removed with this value.
+    _replayed: TempDir,
+}
+
+/// Which field of a request takes the entries of a file.
+#[derive(Clone, Copy)]
+enum Entries {
+    Campaigns,
+    Others,
+}
+
+/// Restores the backup in a directory with its archive, into a cluster that has no campaigns. With `dry_run`, it only checks
+/// that a restore is possible. It needs about as much room under TMPDIR as the backup has.
 ///
 /// The cluster may have any number of nodes and shards. It stays paused until [`Client::resume_cluster`], because the
-/// backup lacks what happened later. An interrupted restore can be repeated. `progress` is called with numbers of
+/// backup may lack what happened later. An interrupted restore can be repeated. `progress` is called with numbers of
 /// campaigns, first while they are verified and then while they are restored.
 ///
 /// # Errors
@@ -47,74 +69,124 @@ pub async fn restore(
     dry_run: bool,
     progress: impl Fn(u64) + Clone + Send + 'static,
 ) -> Result<Restored, BackupError> {
-    let source = dir.to_owned();
-    let verify_progress = progress.clone();
-    let manifest = spawn_blocking(move || verify(&source, verify_progress)).await.expect("the task does not panic")?;
     let level = client.describe_cluster().await?.feature_level;
     if level < CLUSTER_PAUSE {
         return Err(BackupError::CannotPause(level));
     }
-    let backup_id = manifest.id().to_vec();
-    let begin = BeginRestoreRequest {
-        backup_id: backup_id.clone(),
-        incarnation: manifest.incarnation,
-        feature_level: manifest.feature_level,
-        settings: Some(manifest.settings.clone().into()),
-        next_incarnation: manifest.shards.iter().map(|shard| shard.next_incarnation).max().unwrap_or(1),
-        campaigns: manifest.campaigns,
-        backup_ms: manifest.begun_ms,
-        dry_run,
-        blocked_tracks: manifest.blocked_tracks.iter().cloned().map(Into::into).collect(),
-    };
-    let BeginRestoreResponse { incarnation, shards, finished } = client.begin_restore(&begin).await?;
-    let restored = Restored { manifest, incarnation, shards, repeated: finished };
-    if finished || dry_run {
-        return Ok(restored);
-    }
-
-    let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
-    let dir = dir.to_owned();
-    let manifest = restored.manifest.clone();
-    let reading = spawn_blocking(move || read(&dir, &manifest, &batches));
-    let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
-    let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |batch: RestoreCampaignsRequest| {
-        let batch = RestoreCampaignsRequest { backup_id: backup_id.clone(), ..batch };
-        let progress = &progress;
-        async move {
-            client.restore_campaigns(&batch).await?;
-            progress(batch.campaigns.len() as u64);
-            Ok::<_, BackupError>(())
+    let source = dir.to_owned();
+    let verify_progress = progress.clone();
+    let Prepared { backup, begin, digest, campaign_files, other_files, _replayed } =
+        blocking(move || prepare(&source, verify_progress)).await?;
+    let backup_id = begin.backup_id.clone();
+    let BeginRestoreResponse { incarnation, shards, finished } =
+        client.begin_restore(&BeginRestoreRequest { dry_run, ..begin }).await?;
+    if !finished && !dry_run {
+        if send(client, &backup_id, campaign_files, Entries::Campaigns, &progress).await? != digest {
+            return Err(BackupError::Damaged(vec!["a file was changed during the restore".to_owned()]));
         }
-    });
-    sent.await?;
-    let digest = reading.await.expect("the task does not panic")?;
-    if digest.to_string() != restored.manifest.digest {
-        return Err(BackupError::Damaged(vec!["a file was changed during the restore".to_owned()]));
+        send(client, &backup_id, other_files, Entries::Others, &progress).await?;
+        let campaigns = backup.campaigns;
+        client
+            .finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().to_vec() })
+            .await?;
     }
-    let campaigns = restored.manifest.campaigns;
-    client.finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().to_vec() }).await?;
-    Ok(restored)
+    Ok(Restored { backup, incarnation, shards, repeated: finished })
 }
 
-/// Turns the files of a backup into batches, and returns the digest of its campaigns. The call blocks.
+/// Verifies and replays a backup, so that the cluster is not touched before all its entries are known. The call blocks.
+fn prepare(dir: &Path, progress: impl Fn(u64)) -> Result<Prepared, BackupError> {
+    let replayed = files::temporary_dir()?;
+    let mut campaign_files = Vec::new();
+    let mut other_files = Vec::new();
+    let mut digest = LedgersDigest::default();
+    let mut next_incarnation = 1;
+    let mut backup = verify_each(dir, progress, |shard, entries| {
+        let path = replayed.path().join(files::shard_file(shard));
+        digest = digest + files::write_entries(&path, entries.campaigns()).map_err(BackupError::io(&path))?.digest;
+        campaign_files.push(path);
+        let path = replayed.path().join(files::ledgers_file(shard));
+        files::write_entries(&path, entries.others()).map_err(BackupError::io(&path))?;
+        other_files.push(path);
+        next_incarnation = entries.next_incarnation().max(next_incarnation);
+        Ok(())
+    })?;
+    if backup.is_too_new() {
+        return Err(BackupError::Newer(backup.feature_level));
+    }
+    let records = backup.records.take();
+    let manifest = &backup.manifest;
+    let mut begin = BeginRestoreRequest {
+        backup_id: id_of(&backup),
+        incarnation: manifest.incarnation,
+        feature_level: backup.feature_level,
+        next_incarnation: manifest.shards.iter().map(|shard| shard.next_incarnation).fold(next_incarnation, u32::max),
+        campaigns: backup.campaigns,
+        backup_ms: backup.complete_ms,
+        ..BeginRestoreRequest::default()
+    };
+    if let Some(records) = records {
+        begin.settings = records.settings;
+        begin.blocked_tracks = records.blocked_tracks;
+        begin.token_keys = records.token_keys;
+        let path = replayed.path().join(CLUSTER_FILE);
+        files::write_entries(&path, records.records).map_err(BackupError::io(&path))?;
+        other_files.insert(0, path);
+    } else {
+        // A backup of format 1 already consists of entries.
+        begin.settings = Some(manifest.settings.clone().into());
+        begin.blocked_tracks = manifest.blocked_tracks.iter().cloned().map(Into::into).collect();
+        digest = manifest.digest.parse().expect("the digest was verified");
+        for shard in &manifest.shards {
+            campaign_files.push(dir.join(&shard.file));
+            if shard.final_ledgers.is_some() {
+                other_files.push(dir.join(files::ledgers_file(shard.shard)));
+            }
+        }
+    }
+    Ok(Prepared { backup, begin, digest, campaign_files, other_files, _replayed: replayed })
+}
+
+/// Identifies a backup together with the part of its archive that is replayed.
+fn id_of(backup: &Verified) -> Vec<u8> {
+    let id = u128::from_be_bytes(backup.manifest.id());
+    id.wrapping_add(backup.archive_files.into()).to_be_bytes().to_vec()
+}
+
+/// Sends the entries of some files, and returns their digest.
+async fn send(
+    client: &Client,
+    backup_id: &[u8],
+    files: Vec<PathBuf>,
+    kind: Entries,
+    progress: &(impl Fn(u64) + Send),
+) -> Result<LedgersDigest, BackupError> {
+    let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
+    let reading = spawn_blocking(move || read(&files, &batches));
+    let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
+    let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |entries: Vec<Vec<u8>>| async move {
+        let mut batch = RestoreCampaignsRequest { backup_id: backup_id.to_vec(), ..Default::default() };
+        match kind {
+            Entries::Campaigns => batch.campaigns = entries,
+            Entries::Others => batch.final_ledgers = entries,
+        }
+        client.restore_campaigns(&batch).await?;
+        progress(batch.campaigns.len() as u64);
+        Ok::<_, BackupError>(())
+    });
+    sent.await?;
+    reading.await.expect("the task does not panic")
+}
+
+/// Turns files into batches, and returns the digest of their entries. The call blocks.
 ///
 /// Sending fails only if the receiver is dropped, and the receiver then reports its own error.
-fn read(
-    dir: &Path,
-    manifest: &Manifest,
-    batches: &mpsc::Sender<RestoreCampaignsRequest>,
-) -> Result<LedgersDigest, BackupError> {
+fn read(files: &[PathBuf], batches: &mpsc::Sender<Vec<Vec<u8>>>) -> Result<LedgersDigest, BackupError> {
     let mut digest = LedgersDigest::default();
-    for shard in &manifest.shards {
-        for_each_batch(&dir.join(&shard.file), |campaigns| {
-            digest = digest + campaigns.iter().map(|campaign| LedgersDigest::of(campaign)).sum();
-            batches.blocking_send(RestoreCampaignsRequest { campaigns, ..Default::default() }).is_ok()
+    for file in files {
+        for_each_batch(file, |entries| {
+            digest = digest + entries.iter().map(|entry| LedgersDigest::of(entry)).sum();
+            batches.blocking_send(entries).is_ok()
         })?;
-        if shard.final_ledgers.is_some() {
-            for_each_batch(&dir.join(files::ledgers_file(shard.shard)), |final_ledgers| {
-                batches.blocking_send(RestoreCampaignsRequest { final_ledgers, ..Default::default() }).is_ok()
-            })?;
-        }
     }
     Ok(digest)
 }

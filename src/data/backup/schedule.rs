@@ -1,11 +1,11 @@
 //! Makes backups on a schedule. Each backup is created, verified and stored in the target, and then old ones are
-//! removed.
+//! removed. Between two backups, the scheduler keeps the [archive](crate::archive) of the logs.
 //!
 //! The scheduler is a separate process. Backups belong on a different disk than the cluster's data, and the nodes need
 //! neither the extra work nor the storage credentials.
 //!
 //! Several schedulers may run for one target. The cluster chooses one as the active scheduler, and chooses another if
-//! the active one stops reporting for five minutes. The cluster also records the age of the latest backup, so its alert
+//! the active one stops reporting for two minutes. The cluster also records the age of the latest backup, so its alert
 //! fires even when no scheduler runs.
 //!
 //! The scheduler's working directory contains two entries:
@@ -23,14 +23,21 @@ use std::{
     time::Duration,
 };
 
+use andante_base::feature;
 use andante_cluster::env::Backoff;
 use andante_macros::boxed;
-use tokio::{fs, time::sleep};
+use tokio::{
+    fs,
+    sync::watch,
+    time::{sleep, timeout},
+};
 
 use crate::{
-    BackupError, Manifest, StoredBackup, TargetError, create_and_report_stalls, files,
+    ArchiveLink, BackupError, Manifest, StoredBackup, TargetError,
+    archive::Missed,
+    create_and_report_stalls, files,
     store::{
-        self, former_name,
+        self, archives, former_name,
         listing::{is_in_the_future, newest, obsolete},
         verify_async,
     },
@@ -39,26 +46,30 @@ use andante_api::v1;
 use andante_client::Client;
 use andante_file_store::{StoreError, Target, normalize};
 
+mod archiving;
+
 const MAKING: &str = "making";
 const LOCK: &str = "andante-backup.lock";
 /// How often the scheduler reports to the cluster.
-const REPORT_EVERY: Duration = Duration::from_secs(60);
+const REPORT_EVERY: Duration = Duration::from_secs(30);
 /// The delays between attempts after a failure.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(5), REPORT_EVERY);
+/// How long a stopping scheduler tries to tell the cluster.
+const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 
 /// How often backups are made, and how many are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
     /// The time from the start of one backup to the start of the next.
     pub every: Duration,
-    /// How many backups of this cluster are kept in the target. At least one is always kept.
+    /// How many of this cluster's newest backups are kept, beside one for each day of the last month.
     pub keep: usize,
 }
 
 /// The progress of a scheduler, for display.
 #[derive(Debug)]
 pub enum ScheduleEvent<'a> {
-    /// This many more campaigns were read.
+    /// This many more entries were read.
     Read(u64),
     /// This many more bytes were stored in the target.
     Stored(u64),
@@ -66,6 +77,10 @@ pub enum ScheduleEvent<'a> {
     Stalled(&'a str),
     /// A backup was created, verified and stored.
     Made(&'a StoredBackup, &'a Manifest),
+    /// The archive has missed entries, so a new archive and a new backup begin.
+    Missed(&'a Missed),
+    /// The archive has all shards again, after a failure.
+    CaughtUp,
     /// An old backup was removed.
     Removed(&'a str),
     /// A step failed and will be retried.
@@ -85,16 +100,36 @@ pub struct Scheduler {
     name: String,
     /// The lock on the working directory. Closing the file releases it.
     lock: Mutex<File>,
+    /// The id of the cluster, while this scheduler is the active one and the cluster's feature level allows an archive.
+    archived_cluster: watch::Sender<Option<String>>,
+    /// How far the archive has got, once it has begun.
+    archive: watch::Sender<Option<ArchiveProgress>>,
+    /// The cluster's latest complete backup. `None` means that the target must be listed first.
+    latest: Mutex<Option<Latest>>,
 }
 
-/// What a scheduler knows about its target.
-#[derive(Debug, Default)]
-struct TargetState {
-    /// The start time of the cluster's latest complete backup, or 0 if there is none. `None` means that the target must
-    /// be listed first.
-    latest_ms: Option<u64>,
-    /// The name of the active scheduler, if that is another process.
-    other: Option<String>,
+/// The latest complete backup of a cluster.
+#[derive(Debug, Clone, Default)]
+struct Latest {
+    cluster_id: String,
+    /// When it began, or 0 if there is none.
+    begun_ms: u64,
+    archive: Option<ArchiveLink>,
+}
+
+/// The state of a running archive.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct ArchiveProgress {
+    /// The place from which a backup that begins now needs the archive.
+    link: ArchiveLink,
+    complete_ms: u64,
+}
+
+impl Latest {
+    /// Whether a restore would replay this running archive.
+    fn is_continued_by(&self, running: &ArchiveProgress) -> bool {
+        self.archive.as_ref().is_some_and(|link| link.folder == running.link.folder)
+    }
 }
 
 impl Scheduler {
@@ -127,75 +162,141 @@ impl Scheduler {
         // Only Linux has this file. On other systems, the path alone identifies the scheduler.
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let name = format!("{}:{}", host.trim(), work_dir.display());
-        Ok(Self { client, target, schedule, work_dir, name, lock: Mutex::new(lock) })
+        Ok(Self {
+            client,
+            target,
+            schedule,
+            work_dir,
+            name,
+            lock: Mutex::new(lock),
+            archived_cluster: watch::Sender::new(None),
+            archive: watch::Sender::new(None),
+            latest: Mutex::new(None),
+        })
     }
 
-    /// Makes backups until the future is dropped.
+    /// Makes backups and keeps the archive until the future is dropped.
     ///
     /// # Errors
     /// An error for which a retry cannot help ([`TargetError::is_final`]) occurred before any step had succeeded.
     #[boxed]
     pub async fn run(&self, notify: &(dyn Fn(ScheduleEvent<'_>) + Sync)) -> Result<Infallible, TargetError> {
-        let mut state = TargetState::default();
+        tokio::select! {
+            failed = self.keep_backups(notify) => failed,
+            never = self.keep_archive(notify) => match never {},
+        }
+    }
+
+    async fn keep_backups(&self, notify: &(dyn Fn(ScheduleEvent<'_>) + Sync)) -> Result<Infallible, TargetError> {
+        let mut other = None;
         let mut failures = 0;
         let mut has_worked = false;
+        let mut archive = self.archive.subscribe();
         loop {
-            let wait = match self.step(&mut state, notify).await {
+            let folder = archive.borrow().as_ref().map(|running| running.link.folder.clone());
+            match self.step(&mut other, notify).await {
                 Ok(wait) => {
                     (failures, has_worked) = (0, true);
-                    wait
+                    // A new archive needs a backup at once.
+                    let is_new = |now: &Option<ArchiveProgress>| {
+                        now.as_ref().is_some_and(|running| Some(&running.link.folder) != folder.as_ref())
+                    };
+                    let _is_due = timeout(wait.min(REPORT_EVERY), archive.wait_for(is_new)).await.is_err();
                 }
                 Err(error) if error.is_final() && !has_worked => return Err(error),
                 Err(error) => {
                     notify(ScheduleEvent::Failed(&error));
+                    sleep(RETRY.after(failures)).await;
                     failures += 1;
-                    RETRY.after(failures - 1)
                 }
-            };
-            sleep(wait.min(REPORT_EVERY)).await;
+            }
         }
     }
 
-    /// Makes a backup now. Returns `None` if another scheduler is the active one.
+    /// Tells the cluster that this scheduler has stopped, so that another one can take over at once. The next process
+    /// may have another name, for example in a new pod. If this report is lost, that process waits for two minutes.
+    #[boxed]
+    pub async fn leave(&self) {
+        if self.latest().is_some() {
+            let _unreported = timeout(LEAVE_WITHIN, self.report(true)).await.is_err();
+        }
+    }
+
+    /// Makes a backup now, without an archive. Returns `None` if another scheduler is the active one.
     ///
     /// # Errors
     /// See [`TargetError`].
     #[boxed]
     pub async fn once(&self, notify: &(dyn Fn(ScheduleEvent<'_>) + Sync)) -> Result<Option<StoredBackup>, TargetError> {
         let v1::GetServerInfoResponse { cluster_id, now_ms, .. } = self.info().await?;
-        let mut state = TargetState::default();
-        if !self.is_active(&mut state, &cluster_id, now_ms, notify).await? {
+        if !self.is_active(&mut None, &cluster_id, now_ms, notify).await? {
             return Ok(None);
         }
         let made = async {
             // A complete backup from an interrupted run is stored first. It is old, so a new one is made as well.
             if Manifest::read(&self.work_dir.join(MAKING)).is_ok() {
-                self.make(&mut state, &cluster_id, notify).await?;
+                self.make(&cluster_id, notify).await?;
             }
-            self.make(&mut state, &cluster_id, notify).await
+            self.make(&cluster_id, notify).await
         };
         let made = made.await;
-        // The next run may have another name, for example in a new pod. If this report is lost, it waits five minutes.
-        let _unreported = self.report(&state, true).await.is_err();
+        self.leave().await;
         made.map(Some)
     }
 
-    /// Makes a backup if one is due. Returns the time to wait before the next step.
+    /// Makes a backup if one is due. Returns the time to wait before the next step. `other` is the name of the active
+    /// scheduler, if that is another process.
     async fn step(
         &self,
-        state: &mut TargetState,
+        other: &mut Option<String>,
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<Duration, TargetError> {
         let v1::GetServerInfoResponse { cluster_id, now_ms, .. } = self.info().await?;
-        if !self.is_active(state, &cluster_id, now_ms, notify).await? {
+        if !self.is_active(other, &cluster_id, now_ms, notify).await? {
+            self.archived_cluster.send_replace(None);
             return Ok(REPORT_EVERY);
         }
-        let due_ms = state.latest_ms.map_or(0, |latest_ms| latest_ms + self.schedule.every.as_millis() as u64);
-        if now_ms < due_ms {
+        let latest = self.latest().unwrap_or_default();
+        let mut is_continued = true;
+        if self.archived_cluster.borrow().as_ref() == Some(&cluster_id) || self.allows_archive().await? {
+            self.archived_cluster.send_replace(Some(cluster_id.clone()));
+            // A backup that begins before its archive could not be continued.
+            let Some(running) = self.archive.borrow().clone() else { return Ok(REPORT_EVERY) };
+            is_continued = latest.is_continued_by(&running);
+        }
+        let due_ms = latest.begun_ms + self.schedule.every.as_millis() as u64;
+        if is_continued && now_ms < due_ms {
             return Ok(Duration::from_millis(due_ms - now_ms));
         }
-        self.make(state, &cluster_id, notify).await?;
+        self.make(&cluster_id, notify).await?;
         Ok(Duration::ZERO)
+    }
+
+    async fn allows_archive(&self) -> Result<bool, BackupError> {
+        Ok(self.client.describe_cluster().await?.feature_level >= feature::ARCHIVE)
+    }
+
+    fn latest(&self) -> Option<Latest> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_latest(&self, latest: Option<Latest>) {
+        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = latest;
+    }
+
+    /// Finds a cluster's latest complete backup in the target.
+    async fn read_latest(&self, cluster_id: &str, now_ms: u64) -> Result<Latest, TargetError> {
+        let mut latest = Latest { cluster_id: cluster_id.to_owned(), ..Latest::default() };
+        if let Some(backup) = newest(&store::list(&self.target).await?, cluster_id, now_ms) {
+            latest.begun_ms = backup.begun_ms;
+            latest.archive = match store::manifest(&self.target, &backup.name).await {
+                Ok(manifest) => manifest.archive,
+                // No archive continues such a backup, so the next one is made at once.
+                Err(TargetError::Backup(BackupError::Damaged(_))) => None,
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(latest)
     }
 
     async fn info(&self) -> Result<v1::GetServerInfoResponse, TargetError> {
@@ -220,38 +321,49 @@ impl Scheduler {
     /// Reports to the cluster, and returns whether this scheduler is the active one.
     async fn is_active(
         &self,
-        state: &mut TargetState,
+        other: &mut Option<String>,
         cluster_id: &str,
         now_ms: u64,
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<bool, TargetError> {
-        self.check_directory().inspect_err(|_| state.latest_ms = None)?;
-        if state.latest_ms.is_none_or(|latest_ms| is_in_the_future(latest_ms, now_ms)) {
-            let stored = store::list(&self.target).await?;
-            state.latest_ms = Some(newest(&stored, cluster_id, now_ms).map_or(0, |backup| backup.begun_ms));
+        self.check_directory().inspect_err(|_| self.set_latest(None))?;
+        let is_known = |latest: Latest| latest.cluster_id == cluster_id && !is_in_the_future(latest.begun_ms, now_ms);
+        if !self.latest().is_some_and(is_known) {
+            self.set_latest(Some(self.read_latest(cluster_id, now_ms).await?));
         }
         // The report fails when the directory has no leader. A backup is then especially valuable,
         // so the scheduler keeps its current role.
-        let Ok(other) = self.report(state, false).await else { return Ok(state.other.is_none()) };
-        if let Some(other) = other.as_ref().filter(|_| other != state.other) {
-            notify(ScheduleEvent::StandingBy(other));
+        if let Ok(active) = self.report(false).await {
+            if let Some(name) = &active
+                && active != *other
+            {
+                notify(ScheduleEvent::StandingBy(name));
+            }
+            *other = active;
         }
-        state.other = other;
-        if state.other.is_some() {
+        if other.is_some() {
             // The active scheduler adds backups, so the target must be listed again.
-            state.latest_ms = None;
+            self.set_latest(None);
         }
-        Ok(state.other.is_none())
+        Ok(other.is_none())
     }
 
     /// Reports the latest backup to the cluster. Returns the name of the active scheduler if that is another process.
-    async fn report(&self, state: &TargetState, leaving: bool) -> Result<Option<String>, BackupError> {
+    async fn report(&self, leaving: bool) -> Result<Option<String>, BackupError> {
+        let latest = self.latest().unwrap_or_default();
+        let archived_ms = match &*self.archive.borrow() {
+            Some(running) if latest.is_continued_by(running) => running.complete_ms.max(latest.begun_ms),
+            // The backup's own archive has ended or has not been opened, so only the backup itself is known to be there.
+            _ if self.archived_cluster.borrow().is_some() => latest.begun_ms,
+            _ => 0,
+        };
         let request = v1::ReportBackupsRequest {
             target: self.target.to_string(),
             keeper: self.name.clone(),
             every_ms: self.schedule.every.as_millis() as u64,
-            latest_ms: state.latest_ms.unwrap_or(0),
+            latest_ms: latest.begun_ms,
             leaving,
+            archived_ms,
         };
         let v1::ReportBackupsResponse { other_keeper, targets } = self.client.report_backups(&request).await?;
         // After an upgrade the schedule continues under its new name, and the old name must not become overdue.
@@ -267,43 +379,44 @@ impl Scheduler {
     /// while the backup is made.
     async fn make(
         &self,
-        state: &mut TargetState,
         cluster_id: &str,
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<StoredBackup, TargetError> {
         let made = tokio::select! {
-            made = self.create_and_store(notify) => made?,
-            never = self.keep_reporting(state) => match never {},
+            made = self.create_and_store(notify) => made,
+            never = self.keep_reporting() => match never {},
         };
-        if made.is_of(cluster_id) {
-            state.latest_ms = state.latest_ms.max(Some(made.begun_ms));
-        }
+        let made = made?;
+        let now_ms = self.info().await?.now_ms;
+        let latest = self.read_latest(cluster_id, now_ms).await?;
+        self.set_latest(Some(latest.clone()));
         // The new backup is stored even if the cleanup fails. The cleanup is repeated after the next backup.
-        if let Err(error) = self.remove_old(cluster_id, notify).await {
+        if let Err(error) = self.remove_old(&latest, now_ms, notify).await {
             notify(ScheduleEvent::Failed(&error));
         }
         Ok(made)
     }
 
-    async fn keep_reporting(&self, state: &TargetState) -> Infallible {
+    async fn keep_reporting(&self) -> Infallible {
         loop {
             sleep(REPORT_EVERY).await;
             // A failed report is harmless, because the next one repeats it.
-            let _lost = self.report(state, false).await.is_err();
+            let _lost = self.report(false).await.is_err();
         }
     }
 
     async fn create_and_store(&self, notify: &(dyn Fn(ScheduleEvent<'_>) + Sync)) -> Result<StoredBackup, TargetError> {
         let making = self.work_dir.join(MAKING);
         let manifest = match verify_async(&making).await {
-            Ok(manifest) => manifest,
+            Ok(verified) => verified.manifest,
             Err(_) => {
                 self.check_directory()?;
                 clear(&making).await.map_err(BackupError::io(&making))?;
-                let on_read = |campaigns| notify(ScheduleEvent::Read(campaigns));
+                let on_read = |entries| notify(ScheduleEvent::Read(entries));
                 let on_stall = |reason: &str| notify(ScheduleEvent::Stalled(reason));
-                create_and_report_stalls(&self.client, &making, &on_read, &on_stall).await?;
-                verify_async(&making).await?
+                let link = self.archive.borrow().as_ref().map(|running| running.link.clone());
+                create_and_report_stalls(&self.client, &making, link, &on_read, &on_stall).await?;
+                verify_async(&making).await?.manifest
             }
         };
         self.check_directory()?;
@@ -315,15 +428,19 @@ impl Scheduler {
 
     async fn remove_old(
         &self,
-        cluster_id: &str,
+        latest: &Latest,
+        now_ms: u64,
         notify: &(dyn Fn(ScheduleEvent<'_>) + Sync),
     ) -> Result<(), TargetError> {
-        let now_ms = self.info().await?.now_ms;
-        for old in obsolete(store::list(&self.target).await?, cluster_id, self.schedule.keep, now_ms) {
+        for old in obsolete(store::list(&self.target).await?, &latest.cluster_id, self.schedule.keep, now_ms) {
             store::remove(&self.target, &old.name).await?;
             notify(ScheduleEvent::Removed(&old.name));
         }
-        Ok(())
+        if latest.begun_ms == 0 {
+            return Ok(());
+        }
+        let running = self.archive.borrow().as_ref().map(|running| running.link.folder.clone());
+        archives::trim(&self.target, &latest.cluster_id, latest.archive.as_ref(), running.as_deref()).await
     }
 }
 

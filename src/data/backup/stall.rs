@@ -11,7 +11,7 @@ use std::{
 use andante_macros::boxed;
 use tokio::time::{Instant, sleep};
 
-use crate::{BackupError, Manifest, create};
+use crate::{ArchiveLink, BackupError, Manifest, create::create_linked};
 use andante_api::v1::ClusterHealth;
 use andante_client::Client;
 
@@ -22,7 +22,8 @@ const BUSY_MAX: Duration = Duration::from_secs(30);
 /// The backup fails if no campaign arrives for this long. It is longer than the deadline of a call.
 const STALL_MAX: Duration = Duration::from_secs(900);
 
-/// Works like [`create`](fn@create), and reports stalls. If nothing arrives for a few seconds, it calls `on_stall` with
+/// Works like [`create`](fn@crate::create), and reports stalls. A scheduler names the `archive` that continues the backup.
+/// If nothing arrives for a few seconds, it calls `on_stall` with
 /// the status of the cluster, and again whenever that status changes. It gives up after 15 minutes without progress.
 ///
 /// # Errors
@@ -31,6 +32,7 @@ const STALL_MAX: Duration = Duration::from_secs(900);
 pub async fn create_and_report_stalls(
     client: &Client,
     dir: &Path,
+    archive: Option<ArchiveLink>,
     progress: &(dyn Fn(u64) + Sync),
     on_stall: &(dyn Fn(&str) + Sync),
 ) -> Result<Manifest, BackupError> {
@@ -40,7 +42,7 @@ pub async fn create_and_report_stalls(
         progress(campaigns);
     };
     tokio::select! {
-        created = create(client, dir, &count) => created,
+        created = create_linked(client, dir, archive, &count) => created,
         stalled = until_stalled(client, &arrived, on_stall) => {
             let Err(why) = stalled;
             Err(BackupError::io(dir)(io::Error::new(io::ErrorKind::TimedOut, why)))

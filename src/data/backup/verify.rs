@@ -1,51 +1,107 @@
-//! Checks a backup without a cluster.
+//! Checks a backup without a cluster, and finds out what a restore would bring back.
 
 use std::{io, path::Path};
 
-use andante_base::feature::FEATURE_LEVEL;
+use andante_api::v1;
+use andante_base::{backup_records::holds_records, feature::FEATURE_LEVEL};
 use prost::Message as _;
 
 use crate::{
     BackupError, Manifest, ShardEntry,
+    archive::{Replay, ShardEntries, reader::ArchiveReader},
     files::{self, Content, ShardReader},
-    manifest::ListedFile,
+    manifest::{CAMPAIGNS_FORMAT, ListedFile, shard_file},
 };
 use andante_campaign::{
     backup::{self, LedgersDigest},
-    book::is_final_ledger,
-    proto::Campaign,
+    book::{CampaignState, EntryForm, is_final_ledger},
+    proto::{Campaign, CampaignBackup},
 };
 
-/// Checks the files, their checksums, each campaign and the digests, as a restore does. Calls `progress` for each
-/// campaign. Only the cluster can judge the campaigns of a newer feature level, so of those it checks the bytes alone.
-/// The call blocks.
+/// A backup that has passed all checks, with what its archive adds.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Verified {
+    /// The backup's manifest.
+    pub manifest: Manifest,
+    /// A restore has every write that was acknowledged before this time. It is 0 if that is not known.
+    pub complete_ms: u64,
+    /// The number of campaigns that a restore brings back.
+    pub campaigns: u64,
+    /// The number of final ledgers of deleted campaigns that it brings back.
+    pub final_ledgers: u64,
+    /// The number of the archive's files that were replayed.
+    pub archive_files: u64,
+    /// The name of the archive's last file, if it is torn and was left out.
+    pub torn_file: Option<String>,
+    /// The highest feature level of the backup and its archive.
+    pub feature_level: u32,
+    /// The directory's latest records. A backup of format 1 has its own among its final ledgers.
+    pub(crate) records: Option<v1::ClusterRecords>,
+}
+
+impl Verified {
+    /// Whether the snapshots have a newer feature level than this program, so that it has checked only their bytes.
+    pub fn is_too_new(&self) -> bool {
+        self.manifest.format != CAMPAIGNS_FORMAT && self.feature_level > FEATURE_LEVEL
+    }
+}
+
+/// Checks the files, their checksums and each campaign, and replays the archive, as a restore does. Calls `progress` with
+/// numbers of campaigns. Of a backup with a newer feature level, it checks the bytes alone. The call blocks.
 ///
 /// # Errors
 /// [`BackupError::Damaged`] lists all problems.
-pub fn verify(dir: &Path, progress: impl Fn(u64)) -> Result<Manifest, BackupError> {
+pub fn verify(dir: &Path, progress: impl Fn(u64)) -> Result<Verified, BackupError> {
+    verify_each(dir, progress, |_, _| Ok(()))
+}
+
+/// Works like [`verify`], and gives `each` the number and the entries of every shard that it has replayed.
+pub(crate) fn verify_each(
+    dir: &Path,
+    progress: impl Fn(u64),
+    each: impl FnMut(u32, &ShardEntries) -> Result<(), BackupError>,
+) -> Result<Verified, BackupError> {
     let manifest = Manifest::read(dir)?;
+    // The content is read only if the checksums match, because a damaged length field would mislead the reader.
+    check_files(dir, &manifest)?;
+    let verified = Verified {
+        complete_ms: manifest.begun_ms,
+        campaigns: manifest.campaigns,
+        final_ledgers: manifest.final_ledgers(),
+        archive_files: 0,
+        torn_file: None,
+        feature_level: manifest.feature_level,
+        records: None,
+        manifest,
+    };
+    if verified.manifest.format != CAMPAIGNS_FORMAT {
+        return replay(dir, verified, progress, each);
+    }
     let mut problems = Vec::new();
-    for entry in &manifest.shards {
-        let before = problems.len();
-        for file in entry.files() {
-            let path = dir.join(&file.name);
-            problems.extend(
-                check_file(&path, &file).map_err(BackupError::io(&path))?.map(|why| format!("{}: {why}", file.name)),
-            );
-        }
-        // The content is read only if the checksums match, because a damaged length field would mislead the reader.
-        if problems.len() == before {
-            let problem = check_content(dir, entry, manifest.feature_level <= FEATURE_LEVEL, &progress)
-                .map_err(BackupError::io(&dir.join(&entry.file)))?;
-            problems.extend(problem.map(|why| format!("{}: {why}", entry.file)));
-        }
+    for entry in &verified.manifest.shards {
+        let problem = check_campaigns(dir, entry, verified.feature_level <= FEATURE_LEVEL, &progress)
+            .map_err(BackupError::io(&dir.join(&entry.file)))?;
+        problems.extend(problem.map(|why| format!("{}: {why}", entry.file)));
+    }
+    if problems.is_empty() { Ok(verified) } else { Err(BackupError::Damaged(problems)) }
+}
+
+fn check_files(dir: &Path, manifest: &Manifest) -> Result<(), BackupError> {
+    let mut problems = Vec::new();
+    for file in manifest.files() {
+        let path = dir.join(&file.name);
+        let problem = check_file(&path, &file).map_err(BackupError::io(&path))?;
+        problems.extend(problem.map(|why| format!("{}: {why}", file.name)));
+    }
+    for entry in manifest.shards.iter().filter(|entry| entry.file != shard_file(manifest.format, entry.shard)) {
+        problems.push(format!("{}: this is not the correct file name for shard {}", entry.file, entry.shard));
     }
     let digests = manifest.shards.iter().map(|entry| entry.digest.parse::<LedgersDigest>().unwrap_or_default());
     let campaigns: u64 = manifest.shards.iter().map(|entry| entry.campaigns).sum();
     if digests.sum::<LedgersDigest>().to_string() != manifest.digest || campaigns != manifest.campaigns {
         problems.push("the totals in the manifest do not match the sum of its shards".into());
     }
-    if problems.is_empty() { Ok(manifest) } else { Err(BackupError::Damaged(problems)) }
+    if problems.is_empty() { Ok(()) } else { Err(BackupError::Damaged(problems)) }
 }
 
 /// Returns what is wrong with a file's size or checksum, if anything is.
@@ -61,19 +117,63 @@ fn check_file(path: &Path, file: &ListedFile<'_>) -> io::Result<Option<String>> 
         .then(|| "the checksum does not match, so the file has been changed".into()))
 }
 
-/// Returns the first problem in a shard's campaigns and final ledgers, if there is one.
-fn check_content(dir: &Path, entry: &ShardEntry, is_known: bool, progress: impl Fn(u64)) -> io::Result<Option<String>> {
-    if entry.file != files::shard_file(entry.shard) {
-        return Ok(Some(format!("this is not the correct file name for shard {}", entry.shard)));
+/// Applies the archive to each snapshot, and completes `verified` with the result.
+fn replay(
+    dir: &Path,
+    mut verified: Verified,
+    progress: impl Fn(u64),
+    mut each: impl FnMut(u32, &ShardEntries) -> Result<(), BackupError>,
+) -> Result<Verified, BackupError> {
+    let archive = ArchiveReader::open(dir, &verified.manifest)?;
+    verified.feature_level = archive.cluster.feature_level;
+    verified.archive_files = archive.file_count();
+    verified.torn_file.clone_from(&archive.torn_file);
+    if verified.is_too_new() {
+        return Ok(verified);
     }
+    verified.complete_ms = archive.cluster.complete_ms;
+    verified.campaigns = 0;
+    for entry in &verified.manifest.shards {
+        let damaged = |why: String| BackupError::Damaged(vec![format!("{}: {why}", entry.file)]);
+        let path = dir.join(&entry.file);
+        let records = read_all(&path).map_err(BackupError::io(&path))?;
+        let mut replay = Replay::new(records, entry.applied_index, verified.manifest.begun_ms).map_err(damaged)?;
+        archive.replay(entry.shard, &mut replay)?;
+        verified.complete_ms = verified.complete_ms.min(replay.complete_ms());
+        let entries = replay.finish().map_err(damaged)?;
+        for campaign in entries.campaigns() {
+            let campaign = CampaignBackup::decode(&campaign[..]).expect("the entry was just encoded");
+            CampaignState::from_backup(&campaign, EntryForm::WithTokens).map_err(damaged)?;
+            verified.campaigns += 1;
+            progress(1);
+        }
+        verified.final_ledgers += entries.others().filter(|entry| !holds_records(entry)).count() as u64;
+        each(entry.shard, &entries)?;
+    }
+    verified.records = archive.cluster.records;
+    Ok(verified)
+}
+
+fn read_all(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let mut reader = ShardReader::open(path)?;
+    std::iter::from_fn(|| reader.next().transpose()).collect()
+}
+
+/// Returns the first problem in a shard's campaigns and final ledgers, if there is one.
+fn check_campaigns(
+    dir: &Path,
+    entry: &ShardEntry,
+    is_known: bool,
+    progress: impl Fn(u64),
+) -> io::Result<Option<String>> {
     let mut reader = ShardReader::open(&dir.join(&entry.file))?;
     while let Some(campaign) = reader.next()? {
         if is_known && let Err(why) = backup::decode(&campaign) {
-            return Ok(Some(format!("campaign number {} is invalid: {why}", reader.content().campaigns)));
+            return Ok(Some(format!("campaign number {} is invalid: {why}", reader.content().entries)));
         }
         progress(1);
     }
-    let Content { campaigns, digest, .. } = reader.content();
+    let Content { entries: campaigns, digest, .. } = reader.content();
     if campaigns != entry.campaigns || digest.to_string() != entry.digest {
         return Ok(Some(format!("its {campaigns} campaigns with the digest {digest} do not match the manifest")));
     }
@@ -81,7 +181,7 @@ fn check_content(dir: &Path, entry: &ShardEntry, is_known: bool, progress: impl 
         let mut reader = ShardReader::open(&dir.join(files::ledgers_file(entry.shard)))?;
         while let Some(ledger) = reader.next()? {
             if !Campaign::decode(&ledger[..]).is_ok_and(|ledger| is_final_ledger(&ledger)) {
-                return Ok(Some(format!("the shard's final ledger number {} is invalid", reader.content().campaigns)));
+                return Ok(Some(format!("the shard's final ledger number {} is invalid", reader.content().entries)));
             }
         }
     }

@@ -46,6 +46,7 @@ tallies! {
     Refused = "refused", "rejected, because the cluster refused it";
     TooLate = "too_late", "rejected, because it came too late to bill";
     Unfunded = "unfunded", "rejected, because it came late and no money was left";
+    Lost = "lost", "rejected, because a restore or a recovery has lost its reservation";
     Unknown = "unknown", "rejected, because it is too old to tell whether it has billed before";
 }
 
@@ -113,7 +114,7 @@ impl Counts {
 
     /// The entries in the file of rejects.
     pub fn rejects(&self) -> u64 {
-        let rejected = [Tally::Bad, Tally::Refused, Tally::TooLate, Tally::Unfunded, Tally::Unknown];
+        let rejected = [Tally::Bad, Tally::Refused, Tally::TooLate, Tally::Unfunded, Tally::Lost, Tally::Unknown];
         rejected.map(|tally| self.of(tally)).iter().sum::<u64>() + self.bad_files
     }
 

@@ -86,7 +86,7 @@ impl Sender {
             let tally = tally(&event, &result, line <= batch.repeated_lines);
             batch.counts.count(tally);
             batch.counts.billed_micros = batch.counts.billed_micros.saturating_add(result.billed_micros);
-            if matches!(tally, Tally::Refused | Tally::TooLate | Tally::Unfunded | Tally::Unknown) {
+            if matches!(tally, Tally::Refused | Tally::TooLate | Tally::Unfunded | Tally::Lost | Tally::Unknown) {
                 batch.rejects.push(Reject::of_outcome(line, &event, result.status, result.detail));
             }
         };
@@ -163,6 +163,7 @@ fn tally(event: &OutcomeEvent, result: &Reported, is_repeated: bool) -> Tally {
         OutcomeStatus::Released => Tally::Released,
         OutcomeStatus::RefusedClosed if result.late => Tally::Unfunded,
         OutcomeStatus::RefusedClosed | OutcomeStatus::ClosedUnknown if !may_bill => Tally::Expired,
+        OutcomeStatus::RefusedClosed if result.lost => Tally::Lost,
         // In a late window, every impression of a campaign that pays for streams gets this status.
         OutcomeStatus::ClosedUnknown if !is_play => Tally::Expired,
         OutcomeStatus::ClosedUnknown | OutcomeStatus::InvalidToken if is_repeated => Tally::Repeated,
@@ -195,8 +196,16 @@ mod tests {
         ] {
             let detail = String::new();
             let placement_id = String::new();
-            let result =
-                Reported { status, late, detail, placement_id, maybe_applied: false, billed_micros: 0, tries: 1 };
+            let result = Reported {
+                status,
+                late,
+                lost: false,
+                detail,
+                placement_id,
+                maybe_applied: false,
+                billed_micros: 0,
+                tries: 1,
+            };
             assert_eq!(tally(&event, &result, false), expected, "{event:?} {status:?}");
             let again = if [Tally::Unknown, Tally::Refused].contains(&expected) { Tally::Repeated } else { expected };
             assert_eq!(tally(&event, &result, true), again, "{event:?} {status:?}");

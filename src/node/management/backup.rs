@@ -9,8 +9,8 @@ use andante_base::{
 };
 use andante_campaign::{
     backup::LedgersDigest,
-    book::ShardBackup,
-    proto::{CampaignBackup, Restore, command::Kind, restore::Step},
+    book::{Book, EntryForm},
+    proto::{Restoration, Restore, command::Kind, restore::Step},
 };
 use andante_cluster::{NodeId, ShardId, host::ProposeError};
 use andante_machine::mutant;
@@ -39,6 +39,27 @@ const PART_BYTES: usize = 256 << 10;
 /// A shard's campaigns in parts. Only the last part has the summary; a stream without it is incomplete.
 pub type ShardParts = BoxStream<'static, Result<BackUpShardResponse, Status>>;
 
+/// What is read of a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShardContent {
+    /// The records of its book, to which its later commands can be applied.
+    Snapshot,
+    /// Its campaigns without their tokens, and its final ledgers.
+    Campaigns,
+    /// Only the summary. During a restore, its digest is that of the entries which the restore has sent.
+    Summary,
+}
+
+impl From<&BackUpShardRequest> for ShardContent {
+    fn from(request: &BackUpShardRequest) -> Self {
+        match request {
+            BackUpShardRequest { snapshot: true, .. } => Self::Snapshot,
+            BackUpShardRequest { summary_only: true, .. } => Self::Summary,
+            _ => Self::Campaigns,
+        }
+    }
+}
+
 /// Reads and restores whole shards.
 pub struct Backups {
     pub(super) topology: Arc<Topology>,
@@ -47,8 +68,8 @@ pub struct Backups {
 }
 
 impl Backups {
-    /// All campaigns of a shard as of one moment after the call, from the local or a remote replica; with
-    /// `summary_only`, the summary alone. `deadline` is for the first message.
+    /// Reads a shard as of one moment after the call, from the local or a remote replica. `deadline` is for the first
+    /// message.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -56,21 +77,25 @@ impl Backups {
     pub async fn back_up(
         &self,
         shard: ShardId,
-        summary_only: bool,
+        content: ShardContent,
         deadline: Instant,
     ) -> Result<ShardParts, ReadError> {
         let mut backoff = RETRY;
         loop {
             let mut why = String::from("no replica is known");
             if self.topology.host.has_replica(shard) {
-                match self.back_up_here(shard, summary_only, part_of(deadline)).await {
+                match self.back_up_here(shard, content, part_of(deadline)).await {
                     Ok(parts) => return Ok(parts),
                     Err(error) => why = error.to_string(),
                 }
             }
             let replicas = self.topology.host.directory().borrow().replicas.get(&shard).cloned().unwrap_or_default();
             for node in replicas.nodes.into_iter().filter(|node| *node != self.topology.me) {
-                let request = BackUpShardRequest { shard: shard.0, summary_only };
+                let request = BackUpShardRequest {
+                    shard: shard.0,
+                    summary_only: content == ShardContent::Summary,
+                    snapshot: content == ShardContent::Snapshot,
+                };
                 match self.topology.links.back_up(node, request, part_of(deadline)).await {
                     Ok(parts) => return Ok(parts.boxed()),
                     Err(error) => why = format!("node {node}: {error}"),
@@ -87,7 +112,7 @@ impl Backups {
     pub async fn back_up_here(
         &self,
         shard: ShardId,
-        summary_only: bool,
+        content: ShardContent,
         deadline: Instant,
     ) -> Result<ShardParts, ReadError> {
         let failed = |error: ProposeError| unavailable(format!("shard {shard}: {error}"));
@@ -103,18 +128,20 @@ impl Backups {
             true => None,
             false => Some(self.topology.host.read_index(shard, deadline).await.map_err(failed)?),
         };
-        let (index, backup) =
-            self.topology.host.between_applies(shard, move || local.book().back_up()).await.map_err(failed)?;
+        let read = move || Reading::new(&local.book(), content, place);
+        let (index, mut reading) = self.topology.host.between_applies(shard, read).await.map_err(failed)?;
+        reading.summary.applied_index = index.unwrap_or(0);
         if confirmed.is_some_and(|replica| !self.topology.host.still_has(&replica)) {
             return Err(unavailable(format!("shard {shard} was moved during the read")));
         }
-        if !summary_only && backup.restoration.as_ref().is_some_and(|restoration| !restoration.finished) {
+        let is_restoring = reading.summary.restoration.as_ref().is_some_and(|restoration| !restoration.finished);
+        if is_restoring && content != ShardContent::Summary {
             return Err(unavailable(format!(
                 "shard {} is being restored: back it up when the restore is finished",
                 shard.0
             )));
         }
-        Ok(parts(Reading::new(index, backup, place), summary_only).map(Ok).boxed())
+        Ok(parts(reading, content == ShardContent::Summary).map(Ok).boxed())
     }
 
     /// What a shard holds.
@@ -123,7 +150,7 @@ impl Backups {
     /// See [`ReadError`].
     #[boxed]
     pub async fn summary(&self, shard: ShardId, deadline: Instant) -> Result<ShardSummary, ReadError> {
-        let mut parts = self.back_up(shard, true, deadline).await?;
+        let mut parts = self.back_up(shard, ShardContent::Summary, deadline).await?;
         while let Some(part) = parts.next().await {
             match part {
                 Ok(BackUpShardResponse { summary: Some(summary), .. }) => return Ok(summary),
@@ -188,9 +215,10 @@ impl Backups {
     }
 }
 
-/// A shard's campaigns while they are being sent.
+/// A shard while it is being sent.
 struct Reading {
-    campaigns: Box<dyn Iterator<Item = CampaignBackup> + Send>,
+    /// The encoded campaigns, or the encoded records of a snapshot.
+    campaigns: Box<dyn Iterator<Item = Vec<u8>> + Send>,
     final_ledgers: Box<dyn Iterator<Item = Vec<u8>> + Send>,
     summary: ShardSummary,
     digest: LedgersDigest,
@@ -198,18 +226,35 @@ struct Reading {
 }
 
 impl Reading {
-    fn new(index: Option<u64>, backup: ShardBackup, place: Place) -> Self {
-        let campaigns = Box::new(backup.campaigns());
-        let final_ledgers = Box::new(backup_records::entries_of_shard(&backup));
-        let ShardBackup { next_incarnation, restoration, .. } = backup;
+    /// Copies only references, because the shard's commands wait meanwhile.
+    fn new(book: &Book, content: ShardContent, place: Place) -> Self {
         let summary = ShardSummary {
-            applied_index: index.unwrap_or(0),
-            campaigns: campaigns.len() as u64,
-            digest: Vec::new(),
-            next_incarnation,
-            restoration,
+            campaigns: book.len() as u64,
+            next_incarnation: book.next_incarnation(),
+            restoration: book.restoration().cloned(),
+            ..ShardSummary::default()
         };
-        Self { campaigns, final_ledgers, summary, digest: LedgersDigest::default(), _place: place }
+        let mut reading = Self {
+            campaigns: Box::new(std::iter::empty()),
+            final_ledgers: Box::new(std::iter::empty()),
+            summary,
+            digest: LedgersDigest::default(),
+            _place: place,
+        };
+        match content {
+            ShardContent::Snapshot => reading.campaigns = Box::new(backup_records::snapshot_of(book)),
+            ShardContent::Campaigns => {
+                let backup = book.back_up();
+                let campaigns = backup.campaigns(EntryForm::WithoutTokens);
+                reading.campaigns = Box::new(campaigns.map(|campaign| campaign.encode_to_vec()));
+                reading.final_ledgers = Box::new(backup_records::entries_of_shard(&backup));
+            }
+            ShardContent::Summary => {
+                let form = book.restoration().map_or(EntryForm::WithoutTokens, Restoration::form);
+                reading.campaigns = Box::new(book.back_up().campaigns(form).map(|campaign| campaign.encode_to_vec()));
+            }
+        }
+        reading
     }
 
     /// The next campaigns; empty at the end.
@@ -217,10 +262,9 @@ impl Reading {
         let mut part = Vec::new();
         let mut bytes = 0;
         while bytes < PART_BYTES
-            && let Some(entry) = self.campaigns.next()
+            && let Some(campaign) = self.campaigns.next()
         {
             checkpoint().await;
-            let campaign = entry.encode_to_vec();
             self.digest = self.digest + LedgersDigest::of(&campaign);
             bytes += campaign.len();
             part.push(campaign);
@@ -248,8 +292,7 @@ fn parts(reading: Reading, summary_only: bool) -> impl Stream<Item = BackUpShard
         let mut reading = reading?;
         loop {
             let campaigns = reading.next_part().await;
-            let final_ledgers =
-                if campaigns.is_empty() && !summary_only { reading.next_ledgers().await } else { Vec::new() };
+            let final_ledgers = if campaigns.is_empty() { reading.next_ledgers().await } else { Vec::new() };
             if campaigns.is_empty() && final_ledgers.is_empty() {
                 let digest = reading.digest.to_bytes().to_vec();
                 let summary = Some(ShardSummary { digest, ..reading.summary });

@@ -52,8 +52,8 @@ impl Diagnoses {
     /// Checks whether blocks, bars or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
     pub fn check_blocks(&self, spec: &Spec, bars: &[Bar], is_operator: bool) -> v1::DeliveryCheck {
         let blocked = &self.blocked;
-        if blocked.is_paused() {
-            return checks::of_cluster_pause();
+        if let Some(paused) = blocked.why_paused(&spec.owner) {
+            return checks::of_pause(paused);
         }
         let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
         let check =

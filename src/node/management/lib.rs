@@ -22,6 +22,7 @@ mod accounts;
 mod artists;
 mod attention;
 mod backup;
+mod backup_log;
 mod bars;
 mod batch;
 mod carriers;
@@ -61,7 +62,7 @@ use andante_router::topology::Topology;
 
 use self::shard_client::ShardClient;
 pub use self::{
-    backup::{Backups, ShardParts},
+    backup::{Backups, ShardContent, ShardParts},
     carriers::Carriers,
     checklist::Diagnoses,
     feed::{Feed, FeedShard, reader_id},

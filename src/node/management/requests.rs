@@ -19,6 +19,7 @@ pub mod opt_in;
 pub mod owner;
 mod page;
 pub mod report;
+pub mod resume;
 pub mod shown;
 mod stopped;
 pub mod tokens;

@@ -57,7 +57,7 @@ impl Causes {
 
     fn stops_of(&self, spec: &Spec) -> Stops {
         let of_owners = self.of_owners.as_deref();
-        if of_owners.is_some_and(|blocks| blocks.is_paused || blocks.is_suspended(&spec.owner))
+        if of_owners.is_some_and(|blocks| blocks.pauses(&spec.owner) || blocks.is_suspended(&spec.owner))
             || why_unlimited(spec, &self.settings).is_some()
         {
             return Stops { all: true, tracks: Vec::new() };

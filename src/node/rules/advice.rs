@@ -19,6 +19,8 @@ pub const DELETING: &str = "Create a new campaign when this one is gone.";
 pub const FINISHED: &str = "Set a later end to spend the rest.";
 /// The advice during the pause of a restored or recovered cluster.
 pub const CLUSTER_PAUSED: &str = "Ask the operator to resume the cluster.";
+/// The advice for a campaign whose owner stays paused after a restore or a recovery.
+pub const OWNER_PAUSED: &str = "Pay or lower the budgets, and then ask the operator to lift the pause.";
 /// The advice for a campaign whose owner is suspended.
 pub const SUSPENDED: &str = "Ask the operator to reinstate the owner.";
 /// The advice for tracks that the owner's terms forbid.

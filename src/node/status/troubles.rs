@@ -128,11 +128,23 @@ impl Shown<'_> {
 
     fn pause(&self) -> Option<Remark> {
         // An unfinished restore has its own finding.
-        if !blocked::is_paused(self.seen.directory) || self.seen.is_restoring() {
+        if self.seen.is_restoring() {
             return None;
         }
-        let text = "nothing is promoted, because the cluster may lack writes after a restore or a recovery. Repeat the \
-                    lost changes, and then resume it";
+        let pause = blocked::pause_of(self.seen.directory);
+        let text = match &pause.owners[..] {
+            _ if pause.all => {
+                "nothing is promoted, because the cluster may lack writes after a restore or a recovery. \
+                               Repeat the lost changes, and then resume it"
+                    .to_owned()
+            }
+            [] => return None,
+            [first, others @ ..] => format!(
+                "the owner {first:?}{} had booked more than its credit after a restore or a recovery, and stays paused. \
+                 Record the missing payments, and then resume the cluster again",
+                if others.is_empty() { String::new() } else { format!(", like {} more,", others.len()) }
+            ),
+        };
         Some(Kind::ClusterPaused.remark(text, "andante cluster resume"))
     }
 

@@ -71,7 +71,9 @@ impl Router {
                 SettleResult::Applied { settled, retried } => {
                     for (i, Settled { status, billed_micros }) in positions.into_iter().zip(settled) {
                         // A hold-out never bills, so its report cannot be too late for that.
-                        let is_released = status == proto::OutcomeStatus::ClosedUnknown && surfaces[i].is_none();
+                        let is_gone =
+                            matches!(status, proto::OutcomeStatus::ClosedUnknown | proto::OutcomeStatus::Lost);
+                        let is_released = is_gone && surfaces[i].is_none();
                         let status = if is_released { proto::OutcomeStatus::Released } else { status };
                         results[i] = OutcomeResult { retried, billed_micros, ..applied(status) };
                     }
@@ -193,6 +195,10 @@ fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
             let detail = "the event came in the late window, but the budget or the daily cap had no money left";
             OutcomeResult { late: true, ..result(OutcomeStatus::RefusedClosed, detail) }
         }
+        Book::Lost => {
+            let detail = "a restore or a recovery has lost the token's reservation, so no label pays for the play";
+            OutcomeResult { lost: true, ..result(OutcomeStatus::RefusedClosed, detail) }
+        }
         Book::Recorded => result(OutcomeStatus::Recorded, ""),
         Book::Duplicate => result(OutcomeStatus::Duplicate, ""),
         Book::Released => result(OutcomeStatus::Released, ""),
@@ -205,7 +211,7 @@ fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
         ),
         Book::InvalidToken => result(
             OutcomeStatus::InvalidToken,
-            "the token is unknown, because its campaign was deleted or never issued it",
+            "the token is unknown, because its campaign was deleted, was lost in a restore or a recovery, or never issued it",
         ),
         Book::UnknownCampaign => result(OutcomeStatus::UnknownCampaign, "no such campaign"),
         Book::InvalidEvent => result(OutcomeStatus::InvalidEvent, "the event is malformed"),

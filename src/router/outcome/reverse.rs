@@ -110,6 +110,9 @@ fn applied_result(Settled { status, billed_micros }: Settled) -> ReversalResult 
         }
         OutcomeStatus::Duplicate => result(ReversalStatus::Duplicate, "the play had already been reversed"),
         OutcomeStatus::Released => result(ReversalStatus::NotBilled, "the token had not billed, and now it never will"),
+        OutcomeStatus::Lost => {
+            result(ReversalStatus::NotBilled, "a restore or a recovery has lost the token, so no label pays for it")
+        }
         OutcomeStatus::ClosedUnknown => result(
             ReversalStatus::Forgotten,
             "the token is no longer remembered. Plays can be reversed only within their campaign's late window",

@@ -48,7 +48,7 @@ fn in_flight_max(call: PeerCall) -> usize {
     match call {
         PeerCall::Score => queue_capacity(SCORES_IN_FLIGHT),
         PeerCall::Take => queue_capacity(TAKES_IN_FLIGHT),
-        PeerCall::Read => queue_capacity(READS_IN_FLIGHT),
+        PeerCall::Read | PeerCall::Log => queue_capacity(READS_IN_FLIGHT),
         PeerCall::Watch => WATCHES_IN_FLIGHT,
         PeerCall::Vitals => VITALS_IN_FLIGHT,
         PeerCall::Exchange => EXCHANGES_IN_FLIGHT,
@@ -202,6 +202,22 @@ impl Links {
     ) -> Result<Streaming<v1::BackUpShardResponse>, CallError> {
         self.call(node, PeerCall::Backup, deadline, async move |mut client, _| {
             client.back_up_shard(traced(request)).await
+        })
+        .await
+    }
+
+    /// A part of a shard's log from a node's replica.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn read_log(
+        &self,
+        node: NodeId,
+        request: v1::ReadShardLogRequest,
+        deadline: Instant,
+    ) -> Result<v1::ReadShardLogResponse, CallError> {
+        self.call(node, PeerCall::Log, deadline, async move |mut client, timeout| {
+            client.read_shard_log(timed(request, timeout)).await
         })
         .await
     }
@@ -360,6 +376,12 @@ mod tests {
             &self,
             _: Request<v1::BackUpShardRequest>,
         ) -> Result<Response<Self::BackUpShardStream>, Status> {
+            Err(Status::unavailable("not here"))
+        }
+        async fn read_shard_log(
+            &self,
+            _: Request<v1::ReadShardLogRequest>,
+        ) -> Result<Response<v1::ReadShardLogResponse>, Status> {
             Err(Status::unavailable("not here"))
         }
         async fn exchange(&self, _: Request<v1::ExchangeRequest>) -> Result<Response<v1::ExchangeResponse>, Status> {

@@ -121,7 +121,9 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                 (first_entry..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
             {
                 let entered = match excluded {
-                    _ if owner_blocks.is_some_and(|blocks| blocks.is_paused) => Err(DecisionReason::NotActive),
+                    _ if owner_blocks.is_some_and(|blocks| blocks.pauses(&entry.cell.view().settings.owner)) => {
+                        Err(DecisionReason::NotActive)
+                    }
                     _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
                         Err(DecisionReason::TrackBlocked)
                     }

@@ -134,6 +134,7 @@ mod tests {
             detail: String::new(),
             maybe_applied: false,
             late: false,
+            lost: false,
             placement_id: String::new(),
             tries: 1,
         }

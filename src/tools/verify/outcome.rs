@@ -152,6 +152,7 @@ mod tests {
                 detail: String::new(),
                 maybe_applied,
                 late: false,
+                lost: false,
                 placement_id: String::new(),
                 tries: 1,
             };

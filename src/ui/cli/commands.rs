@@ -26,6 +26,7 @@ pub(crate) mod owner;
 mod progress;
 mod recover;
 pub(crate) mod report;
+mod restore;
 pub(crate) mod reverse;
 pub(crate) mod score;
 pub(crate) mod server;

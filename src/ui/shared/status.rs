@@ -4,7 +4,9 @@ use super::{
     look::{counted, percent},
     time,
 };
-use andante_api::v1::{Cordon, Funnel, GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost};
+use andante_api::v1::{
+    BackupStatus, Cordon, Funnel, GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost,
+};
 use andante_files::value::money_text;
 use andante_status::{by, operation::because};
 
@@ -123,6 +125,14 @@ pub fn unspent(status: &GetClusterStatusResponse) -> Option<String> {
     let share = percent::<0>(status.unspent_micros as f64 / status.booked_micros.max(1) as f64);
     (status.unspent_micros >= CENT_MICROS)
         .then(|| format!("at least {unspent} of the booked {booked} ({share}) is projected to stay unspent"))
+}
+
+/// Says how far the archive of a schedule is behind.
+pub fn archive(backup: &BackupStatus) -> String {
+    match backup.archived_ms {
+        0 => "there is no archive, so a restore lacks everything since the latest backup".to_owned(),
+        _ => format!("the archive is {} behind", crate::time::length(backup.archive_lag_ms.next_multiple_of(1_000))),
+    }
 }
 
 /// A shard's leader, for a table.

@@ -8,7 +8,7 @@ use std::{
 use andante_api::v1::{BeginRestoreRequest, FinishRestoreRequest, RestoreCampaignsRequest};
 use andante_campaign::{
     backup::LedgersDigest,
-    book::Book,
+    book::{Book, EntryForm},
     day::DAY_MS,
     proto::{CampaignBackup, CloseExpired, Command, Create, Grant, Holder, Kind, Outcome, Settle, Spec, Tick, command},
     token::{TRACK_MASK, campaign_key, track_key},
@@ -136,7 +136,7 @@ fn template(owner: usize, days: u64) -> CampaignBackup {
         let close = CloseExpired { now_ms: now_ms + HOUR_MS - 1, purge_after_ms: DAY_MS, ..CloseExpired::default() };
         apply(command::Kind::CloseExpired(close));
     }
-    book.back_up().campaigns().next().expect("the campaign was created")
+    book.back_up().campaigns(EntryForm::WithoutTokens).next().expect("the campaign was created")
 }
 
 /// Restores copies of the templates with names and tracks of their own.

@@ -1,4 +1,4 @@
-//! The API, the console and `invoices.sql` agree with an accountant's own books, also after the manual's steps for a restore.
+//! The API, the console and `invoices.sql` agree with an accountant's own books, also after a restore.
 
 use std::{collections::BTreeMap, fs, process::Command, time::UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::{Value, json};
 
 use super::duckdb::{DuckDb, guide_query};
-use crate::common::{Mode, plays::Plays, repository, succeed};
+use crate::common::{Mode, plays::Plays, succeed};
 
 const OWNERS: [&str; 3] = ["0042", "label", "other"];
 const LIMIT_MICROS: i64 = 500_000_000_000_000;
@@ -156,26 +156,6 @@ impl History {
         fs::remove_file(self.plays.path("owners.json")).expect("removes");
         assert_warnings("unchecked");
     }
-
-    /// Follows "Repeat what was lost", with the commands of its table.
-    fn repeat_what_was_lost(&self, lost: &Plays, duckdb: &DuckDb) {
-        let manual = fs::read_to_string(repository("src/docs/operate/backup.md")).expect("reads");
-        fs::write(lost.path("missing.json"), self.plays.exits(0, "owner journal --default --json").0).expect("writes");
-        let sql =
-            ["Invoices, payments and balances.", "Payments and adjustments to repeat."].map(guide_query).join(";");
-        let rows = duckdb.query(lost.cluster.dir(), &sql);
-        // The operator goes through the list twice.
-        for row in rows.iter().chain(&rows) {
-            let cell = |column: &str| row[column].as_str().unwrap_or_default();
-            let (_, rest) =
-                manual.split_once(&format!("| {} | `andante ", cell("event"))).expect("the table has the event");
-            let mut command = rest.split('`').next().expect("a command").to_owned();
-            for column in ["owner", "amount", "entry_id", "reason"] {
-                command = command.replace(&column.to_uppercase(), cell(column));
-            }
-            self.plays.exits(0, &command);
-        }
-    }
 }
 
 fn play(seed: u64) {
@@ -203,9 +183,15 @@ fn play(seed: u64) {
         history.book_entries();
     }
     history.audit(&duckdb);
-    history.plays.exits(0, "backup create saved");
+    let mut service = history.plays.spawn("backup run saved");
+    service.until_it_prints("verified", 1);
     history.book_entries();
     history.plays.exits(0, "feed run export --once");
+    let lost_ms = history.plays.cluster.until_healthy().collected_ms;
+    until("the archive to have all entries", || {
+        history.plays.lines("backup verify saved --json")[0]["complete_ms"].as_u64().filter(|ms| *ms > lost_ms)
+    });
+    service.terminate();
 
     let lost = std::mem::replace(&mut history.plays, node());
     history.plays.cluster.members[0].env.clone_from(&lost.cluster.members[0].env);
@@ -214,7 +200,6 @@ fn play(seed: u64) {
         history.plays.exits(0, "feed run export --once");
     }
     history.plays.exits(0, &format!("backup restore {}", lost.path("saved").display()));
-    history.repeat_what_was_lost(&lost, &duckdb);
     history.plays.exits(0, "cluster resume");
     history.audit(&duckdb);
     history.go_to(6, faketime.trim());

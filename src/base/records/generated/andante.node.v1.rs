@@ -506,6 +506,9 @@ pub struct BackupSchedule {
     /// When the latest complete backup began, in UTC milliseconds. It is 0 if there is none.
     #[prost(uint64, tag = "6")]
     pub latest_ms: u64,
+    /// The archive has every write that was acknowledged before this time. It is 0 without an archive. Feature level 9.
+    #[prost(uint64, tag = "7")]
+    pub archived_ms: u64,
 }
 /// The part of an entry among a backup's final ledgers that only nodes read. The entry is also an
 /// `andante.book.v1.Campaign`, which must never use this field number.
@@ -536,6 +539,22 @@ pub struct BackupRecords {
     /// Tracks of the register, each an encoded `andante.book.v1.Track`.
     #[prost(bytes = "vec", repeated, tag = "10")]
     pub tracks: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The encoded SurfaceList, which gives the numbers in tokens their meaning.
+    #[prost(bytes = "vec", optional, tag = "11")]
+    pub surfaces: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// Parts of campaigns' tails, each an encoded `andante.book.v1.TailBackup`.
+    #[prost(bytes = "vec", repeated, tag = "12")]
+    pub tails: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+/// One record of a shard's book in a snapshot.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotRecord {
+    /// The record's key.
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
+    /// The record's value.
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: ::prost::alloc::vec::Vec<u8>,
 }
 /// What to read beside the condition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1209,6 +1228,9 @@ pub struct TokenKeySet {
     /// The longest late window that any campaign has had. Retired keys are kept that much longer. Feature level 4.
     #[prost(uint64, tag = "4")]
     pub late_window_ms: u64,
+    /// The clusters from which this one was restored, newest first. Feature level 9.
+    #[prost(message, repeated, tag = "5")]
+    pub former: ::prost::alloc::vec::Vec<FormerCluster>,
 }
 /// One key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1226,6 +1248,29 @@ pub struct TokenKey {
     /// When the key stopped signing. It is 0 for the signing key and for a newer one.
     #[prost(uint64, tag = "4")]
     pub retired_ms: u64,
+}
+/// A cluster from which this one was restored. Its keys only verify tokens.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FormerCluster {
+    /// The cluster's id, 16 bytes.
+    #[prost(bytes = "vec", tag = "1")]
+    pub cluster_id: ::prost::alloc::vec::Vec<u8>,
+    /// The incarnation in its tokens.
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    /// Its keys, all retired. The list is empty once none of their tokens can bill.
+    #[prost(message, repeated, tag = "3")]
+    pub keys: ::prost::alloc::vec::Vec<TokenKey>,
+}
+/// The keys in a backup.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupKeys {
+    /// The cluster that was backed up, followed by those from which it was restored.
+    #[prost(message, repeated, tag = "1")]
+    pub clusters: ::prost::alloc::vec::Vec<FormerCluster>,
+    /// The longest late window that any campaign has had.
+    #[prost(uint64, tag = "2")]
+    pub late_window_ms: u64,
 }
 /// The requests for placements of the past weeks. Hours are numbered since the epoch.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1388,6 +1433,22 @@ pub struct OwnerSpend {
     /// The part of `micros` that is not in the journal yet.
     #[prost(sint64, tag = "4")]
     pub uninvoiced_micros: i64,
+}
+/// The directory's setting "pause", which stops promotion after a restore or a recovery. Feature level 9.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pause {
+    /// Whether all owners are paused.
+    #[prost(bool, tag = "1")]
+    pub all: bool,
+    /// The owners that stay paused because they have booked more than their credit.
+    #[prost(string, repeated, tag = "2")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the pause began. A count of credit from before that time may lack bookings or payments.
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
+    /// Whether the operator has confirmed the time of the loss before the cluster started. It then resumes by itself.
+    #[prost(bool, tag = "4")]
+    pub is_confirmed: bool,
 }
 /// All settings, each within its limits. A change writes all of them. A new field therefore needs a
 /// feature level, so that no older node can drop it.

@@ -87,7 +87,7 @@ def settle(
         for index, event, result in _until_final(staged, client.report, wait, last_call):
             name = _result_name(event, result)
             settled.counts[name] += 1
-            if name in ("refused", "too_late", "unfunded", "unknown"):
+            if name in ("refused", "too_late", "unfunded", "lost", "unknown"):
                 settled.rejects[index] = _refused(result) | _fields(event)
     _reverse(client, mapping.reason, reversals, wait, settled)
     return settled
@@ -142,7 +142,9 @@ def _result_name(event: OutcomeEvent, result: OutcomeResult) -> str:
     if status == "CLOSED_UNKNOWN":
         # In a late window, every impression of a campaign that pays for streams gets this status.
         return "unknown" if is_play(event) else "expired"
-    return "too_late" if is_play(event) or event.kind == outcome_pb2.OUTCOME_KIND_IMPRESSION else "expired"
+    if not is_play(event) and event.kind != outcome_pb2.OUTCOME_KIND_IMPRESSION:
+        return "expired"
+    return "lost" if result.lost else "too_late"
 
 
 def _refused(result: OutcomeResult | ReversalResult) -> dict[str, Any]:

@@ -126,7 +126,7 @@ impl InBucket<'_> {
         Ok(listed.into_iter().collect())
     }
 
-    async fn manifest(&self, name: &str) -> Result<Vec<u8>, TargetError> {
+    pub(super) async fn manifest(&self, name: &str) -> Result<Vec<u8>, TargetError> {
         let key = self.folder(name).join(MANIFEST);
         let object = self.0.store.get(&key).await.map_err(failed("reading", &key))?;
         if object.meta.size > MANIFEST_BYTES_MAX {

@@ -36,6 +36,9 @@ pub enum TargetError {
         .0.display()
     )]
     Gone(PathBuf),
+    /// The archive was changed by somebody else. Retry, after reading it again.
+    #[error("{0}")]
+    Archive(String),
     /// Creating or verifying a backup failed.
     #[error(transparent)]
     Backup(#[from] BackupError),
@@ -52,7 +55,7 @@ impl TargetError {
             Self::Store(error) => error.is_final(),
             Self::NoSuchBackup(_) | Self::NoSchedule { .. } | Self::Busy(_) => true,
             Self::Backup(BackupError::Call(error)) => !error.transient(),
-            Self::Differs(_) | Self::Gone(_) | Self::Backup(_) => false,
+            Self::Differs(_) | Self::Gone(_) | Self::Archive(_) | Self::Backup(_) => false,
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Names the backups in a target, and decides which of them can be removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use andante_campaign::day::DAY_MS;
 use jiff::{Timestamp, civil::DateTime, tz::Offset};
 use serde::Serialize;
 
@@ -13,6 +14,10 @@ const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
 const CLUSTER_DIGITS: usize = 8;
 /// A backup that is dated more than this far in the future was made with a wrong clock.
 const FUTURE_MS: u64 = 300_000;
+/// The start of the name of an archive's folder. The rest has the form of a backup's name.
+const ARCHIVE_PREFIX: &str = "archive-";
+/// The first backup of each day, in UTC, is kept for this many days.
+const DAILY_KEPT_DAYS: u64 = 31;
 
 /// A backup in a target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -61,6 +66,21 @@ pub(crate) fn is_backup_name(folder: &str) -> bool {
     StoredBackup::read(folder, true).is_some()
 }
 
+/// The name of the folder of an archive that begins at this time.
+pub(crate) fn archive_name(begun_ms: u64, cluster_id: &str) -> String {
+    format!("{ARCHIVE_PREFIX}{}", name(begun_ms, id_prefix(cluster_id)))
+}
+
+/// The time and the cluster in the name of an archive's folder, or `None` for any other name.
+pub(crate) fn archive_of(folder: &str) -> Option<StoredBackup> {
+    StoredBackup::read(folder.strip_prefix(ARCHIVE_PREFIX)?, true)
+}
+
+/// Whether a scheduler could have chosen this name for an archive.
+pub(crate) fn is_archive_name(folder: &str) -> bool {
+    archive_of(folder).is_some()
+}
+
 fn id_prefix(cluster_id: &str) -> &str {
     cluster_id.get(..CLUSTER_DIGITS).unwrap_or(cluster_id)
 }
@@ -76,41 +96,50 @@ pub(crate) fn newest<'a>(kept: &'a [StoredBackup], cluster_id: &str, now_ms: u64
     ours.filter(|backup| !is_in_the_future(backup.begun_ms, now_ms)).max_by_key(|backup| backup.begun_ms)
 }
 
-/// Returns the backups of a cluster that can be removed if the newest `keep` complete ones stay.
+/// Returns the backups of a cluster that can be removed if the newest `keep` complete ones stay, and the first complete one
+/// of each day for a month.
 ///
 /// An incomplete backup is removed only if a newer complete one exists. Backups of other clusters are never removed,
 /// because this cluster may have been restored from one of them. A backup that is dated in the future is neither
 /// counted nor removed, because it is unknown which of the two clocks was wrong.
 pub(crate) fn obsolete(mut kept: Vec<StoredBackup>, cluster_id: &str, keep: usize, now_ms: u64) -> Vec<StoredBackup> {
     kept.retain(|backup| backup.is_of(cluster_id) && !is_in_the_future(backup.begun_ms, now_ms));
-    kept.sort_by_key(|backup| std::cmp::Reverse(backup.begun_ms));
+    kept.sort_by_key(|backup| backup.begun_ms);
+    let mut days = BTreeSet::new();
+    let mut daily = BTreeSet::new();
+    for backup in kept.iter().filter(|backup| backup.complete) {
+        let day = backup.begun_ms / DAY_MS;
+        if days.insert(day) && now_ms / DAY_MS <= day + DAILY_KEPT_DAYS {
+            daily.insert(backup.begun_ms);
+        }
+    }
+    kept.reverse();
     let mut complete = 0;
     kept.retain(|backup| {
         let has_newer = complete > 0;
         complete += usize::from(backup.complete);
-        if backup.complete { complete > keep.max(1) } else { has_newer }
+        if backup.complete { complete > keep.max(1) && !daily.contains(&backup.begun_ms) } else { has_newer }
     });
     kept
 }
 
-/// Returns the complete backup with this name. Without a name it returns the newest one, provided that all complete
-/// backups belong to the same cluster. One that is dated in the future is the last choice.
-pub(crate) fn choose<'a>(
-    kept: &'a [StoredBackup],
-    name: Option<&str>,
-    now_ms: u64,
-) -> Result<Option<&'a StoredBackup>, &'static str> {
+/// Returns the complete backup with this name, or the newest one without a name. One that is dated in the future is the
+/// last choice.
+pub(crate) fn choose<'a>(kept: &'a [StoredBackup], name: Option<&str>, now_ms: u64) -> Option<&'a StoredBackup> {
     let mut complete = kept.iter().filter(|backup| backup.complete);
     if let Some(name) = name {
-        return Ok(complete.find(|backup| backup.name == name));
+        return complete.find(|backup| backup.name == name);
     }
-    let newest = complete.max_by_key(|backup| (!is_in_the_future(backup.begun_ms, now_ms), backup.begun_ms));
-    match newest {
-        Some(newest) if kept.iter().any(|backup| backup.complete && backup.cluster != newest.cluster) => {
-            Err("contains backups of several clusters. Run `andante backup list` and choose one with --name")
-        }
-        newest => Ok(newest),
-    }
+    complete.max_by_key(|backup| (!is_in_the_future(backup.begun_ms, now_ms), backup.begun_ms))
+}
+
+/// Whether a complete backup belongs neither to the manifest's cluster nor to one from which that was restored. The
+/// newest backup is then not necessarily the wanted one.
+pub(crate) fn has_unrelated(kept: &[StoredBackup], manifest: &Manifest) -> bool {
+    let is_related = |backup: &StoredBackup| {
+        backup.is_of(&manifest.cluster_id) || manifest.former_cluster_ids.iter().any(|id| backup.is_of(id))
+    };
+    kept.iter().any(|backup| backup.complete && !is_related(backup))
 }
 
 /// Lists the backups among some folders. The map says for each folder whether it has a manifest.
@@ -177,24 +206,34 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_backup_is_the_default_unless_the_target_has_several_clusters() {
+    fn the_first_backup_of_each_day_stays_for_a_month() {
+        let mut stored = Vec::new();
+        for hour in 0..40 * 24 {
+            stored.push(kept(hour, CLUSTER, true));
+            let old = obsolete(stored.clone(), CLUSTER, 24, hour * HOUR_MS);
+            stored.retain(|backup| !old.contains(backup));
+        }
+        let hours: Vec<u64> = stored.iter().map(|backup| backup.begun_ms / HOUR_MS).collect();
+        let expected: Vec<u64> = (8..39).map(|day| day * 24).chain(39 * 24..40 * 24).collect();
+        assert_eq!(hours, expected);
+    }
+
+    #[test]
+    fn the_newest_complete_backup_is_the_default() {
         let ours = [kept(1, CLUSTER, true), kept(2, CLUSTER, true), kept(3, CLUSTER, false)];
-        assert_eq!(choose(&ours, None, u64::MAX), Ok(Some(&ours[1])));
-        assert_eq!(choose(&ours, Some(&ours[0].name), u64::MAX), Ok(Some(&ours[0])));
-        assert_eq!(choose(&ours, Some(&ours[2].name), u64::MAX), Ok(None), "it is not complete");
-        assert_eq!(choose(&[], None, u64::MAX), Ok(None));
-        let both = [ours[0].clone(), kept(4, "00000000", true)];
-        assert!(choose(&both, None, u64::MAX).is_err());
-        assert_eq!(choose(&both, Some(&both[0].name), u64::MAX), Ok(Some(&both[0])));
+        assert_eq!(choose(&ours, None, u64::MAX), Some(&ours[1]));
+        assert_eq!(choose(&ours, Some(&ours[0].name), u64::MAX), Some(&ours[0]));
+        assert_eq!(choose(&ours, Some(&ours[2].name), u64::MAX), None, "it is not complete");
+        assert_eq!(choose(&[], None, u64::MAX), None);
     }
 
     #[test]
     fn a_backup_from_the_future_is_neither_the_newest_nor_pushes_out_another() {
         let at = |hour: u64| StoredBackup::read(&name(hour * HOUR_MS, id_prefix(CLUSTER)), true).expect("is a name");
-        let all = vec![at(1), at(2), at(720)];
+        let all = vec![at(0), at(1), at(2), at(720)];
         let now_ms = 3 * HOUR_MS;
         assert_eq!(newest(&all, CLUSTER, now_ms), Some(&at(2)));
-        assert_eq!(choose(&all, None, now_ms), Ok(Some(&at(2))));
+        assert_eq!(choose(&all, None, now_ms), Some(&at(2)));
         assert_eq!(obsolete(all.clone(), CLUSTER, 1, now_ms), [at(1)]);
         // With a clock that is behind, nothing is removed.
         assert_eq!(obsolete(all, CLUSTER, 1, 0), []);

@@ -2,34 +2,56 @@
 //!
 //! ```text
 //! 20270115T080000.123Z-5f3a90c1/manifest.json
-//! 20270115T080000.123Z-5f3a90c1/shard-000.campaigns
+//! 20270115T080000.123Z-5f3a90c1/shard-000.snapshot
+//! archive-20270115T075957.004Z-5f3a90c1/0000000000.log
 //! ```
 //!
 //! Each backup has its own folder, named after its start time and the first digits of the cluster's id. The manifest is
 //! written last and removed first, so a folder with a manifest is always a complete backup.
 
+pub(crate) mod archives;
 mod bucket;
 mod error;
 pub(crate) mod listing;
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+};
 
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_file_store::{Bucket, StoreError, Target};
 use andante_macros::boxed;
-use tokio::{fs, task::spawn_blocking};
+use tempfile::TempDir;
+use tokio::fs;
 
 use self::{
     bucket::InBucket,
-    listing::{backups, choose},
+    listing::{backups, choose, has_unrelated},
 };
 pub use self::{error::TargetError, listing::StoredBackup};
-use crate::{BackupError, MANIFEST, Manifest, files, verify};
+use crate::{
+    ArchiveLink, BackupError, MANIFEST, Manifest, Verified,
+    files::{self, blocking},
+    verify,
+};
+
+/// A backup on the local disk.
+#[derive(Debug)]
+pub struct Located {
+    /// The backup's directory.
+    pub dir: PathBuf,
+    /// The backup's place as a user would name it.
+    pub shown: String,
+    /// The download from a bucket, which is removed with this value.
+    _download: Option<TempDir>,
+}
 
 /// Verifies a backup on a thread that may block.
-pub(crate) async fn verify_async(dir: &Path) -> Result<Manifest, BackupError> {
+pub(crate) async fn verify_async(dir: &Path) -> Result<Verified, BackupError> {
     let dir = dir.to_owned();
-    spawn_blocking(move || verify(&dir, |_| {})).await.expect("the task does not panic")
+    blocking(move || verify(&dir, |_| {})).await
 }
 
 /// The name under which released programs reported a target, if that differs from the present one.
@@ -53,9 +75,14 @@ pub async fn list(target: &Target) -> Result<Vec<StoredBackup>, TargetError> {
     if !root.is_dir() {
         return Err(BackupError::Missing(root.clone()).into());
     }
+    let root = root.clone();
+    Ok(blocking(move || list_directory(&root).map_err(BackupError::io(&root))).await?)
+}
+
+fn list_directory(root: &Path) -> io::Result<Vec<StoredBackup>> {
     let mut folders = BTreeMap::new();
-    let mut entries = fs::read_dir(root).await.map_err(BackupError::io(root))?;
-    while let Some(entry) = entries.next_entry().await.map_err(BackupError::io(root))? {
+    for entry in std::fs::read_dir(root)? {
+        let entry = entry?;
         if entry.path().is_dir() {
             folders.insert(entry.file_name().to_string_lossy().into_owned(), entry.path().join(MANIFEST).is_file());
         }
@@ -63,27 +90,102 @@ pub async fn list(target: &Target) -> Result<Vec<StoredBackup>, TargetError> {
     Ok(backups(folders))
 }
 
-/// Downloads a backup from a bucket and verifies it. The directory `to` must be empty or must not
+/// Reads the manifest of a backup in a target.
+pub(crate) async fn manifest(target: &Target, name: &str) -> Result<Manifest, TargetError> {
+    let dir = match target {
+        Target::Directory(root) => root.join(name),
+        Target::Bucket(bucket) => return Ok(Manifest::parse(&InBucket(bucket).manifest(name).await?)?),
+    };
+    Ok(blocking(move || Manifest::read(&dir)).await?)
+}
+
+/// Whether a backup is its cluster's newest. The archive continues only that one, so an older one is restored as it was made.
+fn is_newest(stored: &[StoredBackup], manifest: &Manifest) -> bool {
+    let own: Vec<StoredBackup> = stored.iter().filter(|backup| backup.is_of(&manifest.cluster_id)).cloned().collect();
+    choose(&own, None, SystemClock::default().now_ms()).is_some_and(|newest| newest.begun_ms == manifest.begun_ms)
+}
+
+/// The local folder of the archive that continues the backup in `dir`. It lies in `dir` after a download, and otherwise
+/// beside it. The call blocks.
+pub(crate) fn archive_folder(
+    dir: &Path,
+    manifest: &Manifest,
+    link: &ArchiveLink,
+) -> Result<Option<PathBuf>, BackupError> {
+    if dir.join(&link.folder).is_dir() {
+        return Ok(Some(dir.join(&link.folder)));
+    }
+    let dir = dir.canonicalize().map_err(BackupError::io(dir))?;
+    let Some(root) = dir.parent() else { return Ok(None) };
+    let folder = root.join(&link.folder);
+    if !folder.is_dir() || !dir.ends_with(StoredBackup::of(manifest).name) {
+        return Ok(None);
+    }
+    let stored = list_directory(root).map_err(BackupError::io(root))?;
+    Ok(is_newest(&stored, manifest).then_some(folder))
+}
+
+/// Finds the backup with this name, or the newest one. The backups of the cluster `ignored` do not count as the newest,
+/// because a scheduler may already have backed up the empty cluster that is about to be restored.
+async fn find(
+    target: &Target,
+    name: Option<&str>,
+    ignored: &str,
+) -> Result<(Manifest, Vec<StoredBackup>), TargetError> {
+    let mut stored = list(target).await?;
+    if name.is_none() && stored.iter().any(|backup| backup.complete && !backup.is_of(ignored)) {
+        stored.retain(|backup| !backup.is_of(ignored));
+    }
+    let chosen = choose(&stored, name, SystemClock::default().now_ms());
+    let chosen = chosen.ok_or_else(|| TargetError::NoSuchBackup(target.to_string()))?;
+    let manifest = manifest(target, &chosen.name).await?;
+    if name.is_none() && has_unrelated(&stored, &manifest) {
+        let why = "contains backups of several clusters. Run `andante backup list` and choose one with --name";
+        return Err(StoreError::Invalid(format!("{target} {why}")).into());
+    }
+    Ok((manifest, stored))
+}
+
+/// Finds a backup for a restore into the cluster `restored_id`, or for a verification if that is empty. `target` is a
+/// schedule's target or a single backup's directory. A backup in a bucket is downloaded into a temporary folder.
+///
+/// # Errors
+/// See [`TargetError`].
+#[boxed]
+pub async fn locate<'a>(target: &Target, name: Option<&'a str>, restored_id: &str) -> Result<Located, TargetError> {
+    if let Target::Directory(root) = target
+        && name.is_none()
+        && (root.join(MANIFEST).exists() || list(target).await?.is_empty())
+    {
+        return Ok(Located { dir: root.clone(), shown: target.to_string(), _download: None });
+    }
+    let (manifest, stored) = find(target, name, restored_id).await?;
+    let name = StoredBackup::of(&manifest).name;
+    match target {
+        Target::Directory(root) => {
+            let dir = root.join(name);
+            Ok(Located { shown: dir.display().to_string(), dir, _download: None })
+        }
+        Target::Bucket(bucket) => {
+            let download = files::temporary_dir()?;
+            download_to(target, bucket, &manifest, &stored, download.path()).await?;
+            let shown = format!("{}/{name}", bucket.url);
+            Ok(Located { dir: download.path().to_owned(), shown, _download: Some(download) })
+        }
+    }
+}
+
+/// Downloads a backup from a bucket with its archive, and verifies them. The directory `to` must be empty or must not
 /// exist. Without a name, the newest backup is downloaded.
 ///
 /// # Errors
 /// See [`TargetError`].
 #[boxed]
-pub async fn fetch<'a>(target: &Target, name: Option<&'a str>, to: &Path) -> Result<Manifest, TargetError> {
-    let stored = list(target).await?;
-    let chosen = choose(&stored, name, SystemClock::default().now_ms())
-        .map_err(|why| StoreError::Invalid(format!("{target} {why}")))?;
-    let StoredBackup { name, .. } = chosen.ok_or_else(|| TargetError::NoSuchBackup(target.to_string()))?;
-    let bucket = match target {
-        Target::Bucket(bucket) => bucket,
-        Target::Directory(root) => {
-            let path = root.join(name);
-            let why = format!(
-                "{0} is a local directory and needs no download. Run `andante backup restore {0}`",
-                path.display()
-            );
-            return Err(StoreError::Invalid(why).into());
-        }
+pub async fn fetch<'a>(target: &Target, name: Option<&'a str>, to: &Path) -> Result<Verified, TargetError> {
+    let (manifest, stored) = find(target, name, "").await?;
+    let Target::Bucket(bucket) = target else {
+        let why = format!("{target} is a local directory and needs no download. Run `andante backup restore {target}`");
+        return Err(StoreError::Invalid(why).into());
     };
     fs::create_dir_all(to).await.map_err(BackupError::io(to))?;
     let mut entries = fs::read_dir(to).await.map_err(BackupError::io(to))?;
@@ -92,8 +194,24 @@ pub async fn fetch<'a>(target: &Target, name: Option<&'a str>, to: &Path) -> Res
         return Err(BackupError::Occupied { dir: to.to_owned(), why }.into());
     }
     files::private_dir(to).map_err(BackupError::io(to))?;
-    InBucket(bucket).fetch(name, to).await?;
+    download_to(target, bucket, &manifest, &stored, to).await?;
     Ok(verify_async(to).await?)
+}
+
+async fn download_to(
+    target: &Target,
+    bucket: &Bucket,
+    manifest: &Manifest,
+    stored: &[StoredBackup],
+    to: &Path,
+) -> Result<(), TargetError> {
+    // The manifest comes last, so that an interrupted download never looks complete.
+    if let Some(link) = &manifest.archive
+        && is_newest(stored, manifest)
+    {
+        archives::fetch(target, link, to).await?;
+    }
+    InBucket(bucket).fetch(&StoredBackup::of(manifest).name, to).await
 }
 
 /// Moves a verified backup from the directory `made` into the target. For a directory target, `made` must be inside

@@ -1,6 +1,7 @@
 //! Backs up in-process clusters, verifies the backups and restores them. The tests with real processes are in the
 //! repository's `tests/program`.
 
+mod archive;
 mod file_threads;
 mod releases;
 
@@ -63,7 +64,7 @@ fn reason_of(error: BackupError) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_tokens_bill_nothing() {
+async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_tokens_bill_once() {
     let trio = Trio::start(SHARDS).await;
     for i in 0..QUIET {
         let name = quiet(i);
@@ -75,7 +76,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
         let billed = trio.place(i % NODES, &quiet(i)).await;
         let results = trio.node(i % NODES).router().report(&streamed(&billed.token), trio.deadline()).await;
         assert_eq!(results[0].status(), OutcomeStatus::Billed);
-        out.push(trio.place(i % NODES, &quiet(i)).await.token);
+        out.push((billed.token, trio.place(i % NODES, &quiet(i)).await.token));
     }
 
     let dir = tempfile::tempdir().expect("a folder");
@@ -101,7 +102,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     let ((), manifest) = tokio::join!(load, backed_up);
     assert_eq!((manifest.shards.len(), manifest.incarnation), (SHARDS as usize, 1));
     assert!(manifest.campaigns >= QUIET as u64 + 2, "{manifest:?}");
-    assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole"), manifest);
+    assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole").manifest, manifest);
     assert_eq!(
         reason_of(with_file_threads(backup::restore(&old, dir.path(), true, |_| {})).await.unwrap_err()),
         reason::NOT_RESTORABLE
@@ -111,18 +112,23 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
     let to = client([new.grpc]);
     assert!(!with_file_threads(backup::restore(&to, dir.path(), true, |_| {})).await.expect("fits").repeated);
     assert_eq!(new.node.incarnation(), 1, "a dry run changes nothing");
-    begin_and_abandon_restore(&to, &new, &manifest).await;
+    assert_eq!(report(&new, &out[0].1).await, OutcomeStatus::InvalidToken);
+    let token_keys = old.read_cluster_records(&Default::default(), served::TIMEOUT).await.expect("reads");
+    begin_and_abandon_restore(&to, &new, &manifest, token_keys.records.expect("has records").token_keys).await;
+    assert_eq!(report(&new, &out[0].1).await, OutcomeStatus::Unavailable, "a report waits for the restore");
     let restored = with_file_threads(backup::restore(&to, dir.path(), false, |_| {})).await.expect("restores");
     assert_eq!((restored.incarnation, restored.shards, restored.repeated), (2, 2, false));
     assert!(with_file_threads(backup::restore(&to, dir.path(), false, |_| {})).await.expect("is done").repeated);
 
-    for (i, token) in out.iter().enumerate() {
+    for (i, (billed, token)) in out.iter().enumerate() {
         let campaign = to.get_campaign(&quiet(i)).await.expect("is there");
         let ledger = campaign.ledger.expect("a ledger");
         let budget = campaign.spec.expect("settings").budget_micros;
         assert_eq!((ledger.billed, ledger.settled_micros), (1, 1_000));
         assert!(ledger.open_micros >= 1_000 && ledger.settled_micros + ledger.open_micros <= budget);
-        assert_eq!(report(&new, token).await, OutcomeStatus::InvalidToken);
+        assert_eq!(report(&new, billed).await, OutcomeStatus::Duplicate);
+        assert_eq!(report(&new, token).await, OutcomeStatus::Billed);
+        assert_eq!(report(&new, token).await, OutcomeStatus::Duplicate);
         let results = trio.node(0).router().report(&streamed(token), trio.deadline()).await;
         assert_eq!(results[0].status(), OutcomeStatus::Billed, "a token bills in its own cluster");
     }
@@ -143,7 +149,7 @@ async fn a_backup_under_load_goes_into_a_cluster_of_another_size_where_old_token
 }
 
 /// Abandons a restore after its first step, and checks that nothing delivers in the cluster.
-async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Manifest) {
+async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Manifest, token_keys: Vec<u8>) {
     let begin = v1::BeginRestoreRequest {
         backup_ms: 0,
         backup_id: manifest.id().to_vec(),
@@ -154,6 +160,7 @@ async fn begin_and_abandon_restore(client: &Client, node: &Served, manifest: &Ma
         campaigns: manifest.campaigns,
         dry_run: false,
         blocked_tracks: Vec::new(),
+        token_keys,
     };
     client.begin_restore(&begin).await.expect("begins");
     let create = v1::CreateCampaignRequest { request_id: "early".into(), spec: Some(served::spec("early")) };
@@ -186,10 +193,8 @@ async fn a_restore_keeps_final_ledgers_and_promotes_nothing_until_the_cluster_is
     let final_ledger = from.get_deleted_campaign("deleted").await.expect("is kept");
     let dir = tempfile::tempdir().expect("a folder");
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("the folder is ours");
-    assert_eq!(
-        with_file_threads(backup::create(&from, dir.path(), &|_| {})).await.expect("backs up").final_ledgers(),
-        1
-    );
+    with_file_threads(backup::create(&from, dir.path(), &|_| {})).await.expect("backs up");
+    assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole").final_ledgers, 1);
     old.stop().await;
     let files = fs::read_dir(dir.path()).expect("lists").map(|entry| entry.expect("an entry").path());
     for path in files.chain([dir.path().to_owned()]) {
@@ -333,9 +338,8 @@ async fn a_listener_is_still_found_in_the_files_from_before_two_restores() {
     };
     let restore = async |from: Served, to: &Served| {
         let dir = tempfile::tempdir().expect("a folder");
-        let manifest =
-            with_file_threads(backup::create(&client([from.grpc]), dir.path(), &|_| {})).await.expect("backs up");
-        assert_eq!(manifest.final_ledgers(), 0);
+        with_file_threads(backup::create(&client([from.grpc]), dir.path(), &|_| {})).await.expect("backs up");
+        assert_eq!(backup::verify(dir.path(), |_| {}).expect("is whole").final_ledgers, 0);
         from.stop().await;
         with_file_threads(backup::restore(&client([to.grpc]), dir.path(), false, |_| {})).await.expect("restores");
     };

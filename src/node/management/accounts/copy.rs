@@ -98,6 +98,13 @@ impl Accounts {
         caught_up.collect::<Vec<_>>().await.into_iter().collect()
     }
 
+    /// Brings this node's copy of all accounts up to date, and fails unless every shard answers.
+    pub(crate) async fn read_all(&self, deadline: Instant) -> Result<(), ReadError> {
+        let shards = (0..self.shards.shard_count()).map(ShardId);
+        let read = ShardClient::fan_out(shards, SHARDS_AT_ONCE, |shard| self.read_changes(shard, deadline));
+        read.collect::<Vec<_>>().await.into_iter().collect()
+    }
+
     pub(super) async fn read_changes(&self, shard: ShardId, deadline: Instant) -> Result<(), ReadError> {
         let mut next = self.are_used().then(|| self.changes_query(shard));
         while let Some(query) = next {

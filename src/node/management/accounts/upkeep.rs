@@ -1,12 +1,13 @@
 //! The work on accounts that no caller waits for. Every node keeps its copy of them up to date. The leader of the first shard
-//! also moves owners out of the directory, and makes the directory follow their suspensions.
+//! also moves owners out of the directory, makes the directory follow their suspensions, and resumes a cluster whose recovery
+//! the operator has confirmed.
 
 use std::{pin::pin, sync::Arc};
 
 use andante_actor::shard::Role;
 use andante_api::v1::BlockedTrack;
 use andante_base::{
-    blocked::{BlockError, SUSPENSION},
+    blocked::{self, BlockError, SUSPENSION},
     owners::{self, DEFAULTS},
     records::{OwnerRecord, Suspension},
     work::Job,
@@ -19,7 +20,7 @@ use super::{Accounts, Target};
 use crate::{
     Management, SHARDS_AT_ONCE,
     chores::{Chore, cause_of},
-    requests::error::ApiError,
+    requests::{error::ApiError, resume::resume},
     shard_client::{ShardClient, unavailable},
 };
 
@@ -116,6 +117,10 @@ impl Chore for Migration {
 async fn repair_round(management: &Management, migrated: &mut Option<u64>) -> Result<(), ApiError> {
     let accounts = &management.accounts;
     let directory = accounts.directory();
+    if blocked::pause_of(&directory).is_confirmed {
+        // A call that runs out of time is continued in the next round.
+        resume(management, Instant::now() + WAIT_MAX).await?;
+    }
     let revision = Some(owners::revision(&directory));
     let mut moving = management.blocked.suspended_owners(|owner| !accounts.known.read().records.contains_key(owner));
     if *migrated != revision {

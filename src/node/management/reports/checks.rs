@@ -175,9 +175,12 @@ fn of_low_cap(facts: &Facts) -> Option<DeliveryCheck> {
 }
 
 /// The check that every campaign fails during the cluster's pause.
-pub fn of_cluster_pause() -> DeliveryCheck {
-    let finding = "The whole cluster is paused after a restore or a recovery.".to_owned();
-    advised(Condition::TracksAllowed, true, finding, advice::CLUSTER_PAUSED)
+pub fn of_pause(paused: andante_base::blocked::Paused) -> DeliveryCheck {
+    let advice = match paused {
+        andante_base::blocked::Paused::Cluster => advice::CLUSTER_PAUSED,
+        andante_base::blocked::Paused::Owner => advice::OWNER_PAUSED,
+    };
+    advised(Condition::TracksAllowed, true, format!("Nothing is promoted, since {}.", paused.reason()), advice)
 }
 
 /// Checks whether blocks, bars or a suspension stop a campaign with this number of tracks.

@@ -107,13 +107,10 @@ fn explain_phase(phase: CampaignPhase) -> &'static str {
     }
 }
 
-/// Why nothing is promoted during the cluster's pause.
-pub const CLUSTER_PAUSED: &str = "the whole cluster is paused after a restore or a recovery";
-
 /// Says so if the cluster's pause, blocks, bars or a suspension stop the whole campaign.
 pub fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blocked) -> Option<&'static str> {
-    if blocked.is_paused() {
-        return Some(CLUSTER_PAUSED);
+    if let Some(paused) = blocked.why_paused(&spec.owner) {
+        return Some(paused.reason());
     }
     if blocked.is_suspended(&spec.owner) {
         return Some("its owner is suspended");

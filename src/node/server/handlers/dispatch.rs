@@ -62,6 +62,7 @@ pub(super) struct Dispatcher<S> {
     cluster: Handle,
     /// The headers that refuse a slate. Encoding them each time would cost too much.
     refusal: HeaderMap,
+    home: HomeLayer,
 }
 
 /// Where a request runs.
@@ -108,9 +109,9 @@ where
     /// Call this on the runtime of the cluster.
     pub(super) fn new(node: Arc<Node>, services: S, has_pages: bool) -> Arc<Self> {
         let status = Status::from(ApiError::from(Refused::Overload(Pool::Scores)));
-        let mut refusal = status.into_http::<()>().into_parts().0.headers;
-        HomeLayer::new(&node.info().cluster_id).name_cluster(&mut refusal);
-        Arc::new(Self { node, services, has_pages, cluster: Handle::current(), refusal })
+        let refusal = status.into_http::<()>().into_parts().0.headers;
+        let home = HomeLayer::of(&node);
+        Arc::new(Self { node, services, has_pages, cluster: Handle::current(), refusal, home })
     }
 
     /// Serves a connection until it closes. Once `leave` resolves, the client is asked to close it.
@@ -121,7 +122,7 @@ where
         let service = service_fn(|request: Request<Incoming>| {
             let mut request = request.map(Body::new);
             let (lane, answer) = match self.admit(&request, &shared) {
-                Err(method) => (Lane::Refused, Either::Left(ready(Ok(self.refuse(method, Duration::ZERO))))),
+                Err(method) => (Lane::Refused, Either::Left(ready(Ok(self.refuse(&request, method, Duration::ZERO))))),
                 Ok(slate) => {
                     request.extensions_mut().insert(arrival.clone());
                     let lane = if slate.is_some() { Lane::Slates } else { Lane::Cluster };
@@ -189,16 +190,17 @@ where
         if let Some((method, queued)) = slate {
             let waited = queued.leave();
             if self.node.workload().refuses_after(waited, || timeout_of(request.headers_mut())) {
-                return Ok(self.refuse(method, waited));
+                return Ok(self.refuse(&request, method, waited));
             }
         }
         self.services.clone().oneshot(request).await
     }
 
-    fn refuse(&self, method: Method, waited: Duration) -> Response<Body> {
+    fn refuse(&self, request: &Request<Body>, method: Method, waited: Duration) -> Response<Body> {
         self.node.metrics().rpc.begin(method).finish(Code::ResourceExhausted, waited.as_micros() as u64);
         let mut refusal = Response::default();
         refusal.headers_mut().clone_from(&self.refusal);
+        self.home.name_cluster(request.headers(), refusal.headers_mut());
         refusal
     }
 }

@@ -162,7 +162,7 @@ pub async fn serve<'a>(
     let has_pages = pages.has_pages();
     let layers = ServiceBuilder::new()
         .layer(pages)
-        .layer(HomeLayer::new(&node.info().cluster_id))
+        .layer(HomeLayer::of(&node))
         .layer(DetailsLayer)
         .layer(AuthLayer::new(Arc::clone(&node), config.auth))
         .layer(ScoreLayer(Arc::clone(&api)))

@@ -1,9 +1,9 @@
 //! The cluster's record of scheduled backups, which is the directory's setting `backups`.
 //!
-//! The programs that make them (`andante backup run`) report every minute.
-//! - From that every node knows how old the latest backup is, and whether one is overdue.
+//! The programs that make them (`andante backup run`) report twice a minute.
+//! - From that every node knows how old the latest backup is, whether one is overdue, and how far the archive is behind.
 //! - Of several programs with one target only the keeper makes backups. Another one takes its place when it has been
-//!   silent for some minutes.
+//!   silent for two minutes.
 //!
 //! Programs that do not know this setting keep and ignore it, so that it needs no feature level.
 
@@ -24,7 +24,13 @@ const SETTING: &str = "backups";
 /// Targets that are remembered. A further one takes the place of the one that was reported the longest time ago.
 const TARGETS_MAX: usize = 16;
 /// A keeper that has not reported for this long has stopped: several of its reports are missing.
-const SILENT_MS: u64 = 5 * MINUTE_MS;
+const SILENT_MS: u64 = 2 * MINUTE_MS;
+/// A report that is older than this no longer says how far the archive is behind.
+const REPORT_VALID_MS: u64 = MINUTE_MS;
+/// An archive that is further behind gets a finding. It is usually a few seconds behind.
+const ARCHIVE_LAG_MAX_MS: u64 = MINUTE_MS;
+/// A backup that is dated further in the future was made with a wrong clock.
+const FUTURE_MS: u64 = 5 * MINUTE_MS;
 const MINUTE_MS: u64 = 60_000;
 /// More backups than anybody keeps.
 const KEEP_ALL: u32 = 1_000_000;
@@ -42,18 +48,62 @@ pub struct BackupReport {
     pub latest_ms: u64,
     /// The program is about to exit, so another one may take its place at once.
     pub leaving: bool,
+    /// The archive has every write that was acknowledged before this time. It is 0 without an archive.
+    pub archived_ms: u64,
 }
 
 /// Age of the latest backup. Without one the first should have been made when the schedule began.
 /// A backup that is dated in the future comes from a wrong clock and does not count.
 fn age_ms(schedule: &BackupSchedule, now_ms: u64) -> u64 {
-    let counts = (1..=now_ms.saturating_add(SILENT_MS)).contains(&schedule.latest_ms);
+    let counts = (1..=now_ms.saturating_add(FUTURE_MS)).contains(&schedule.latest_ms);
     now_ms.saturating_sub(if counts { schedule.latest_ms } else { schedule.since_ms })
 }
 
 /// Making a backup takes a while, and so does a second try.
 fn is_overdue(schedule: &BackupSchedule, now_ms: u64) -> bool {
     age_ms(schedule, now_ms) > schedule.every_ms.saturating_add(schedule.every_ms / 2)
+}
+
+/// How far the archive was behind at the latest report, or is behind now if the reports have stopped.
+fn archive_lag_ms(schedule: &BackupSchedule, now_ms: u64) -> u64 {
+    if schedule.archived_ms == 0 {
+        return 0;
+    }
+    let is_reporting = now_ms < schedule.heard_ms.saturating_add(REPORT_VALID_MS);
+    let at_ms = if is_reporting { schedule.heard_ms } else { now_ms };
+    at_ms.saturating_sub(schedule.archived_ms)
+}
+
+/// The largest lag of any schedule's archive.
+pub(super) fn largest_archive_lag_ms(directory: &Directory, now_ms: u64) -> u64 {
+    schedules(directory).iter().map(|schedule| archive_lag_ms(schedule, now_ms)).max().unwrap_or(0)
+}
+
+/// The warning for a cluster without a schedule, which the caller adds once money has been billed.
+pub(super) fn no_backups(directory: &Directory) -> Option<Remark> {
+    if !schedules(directory).is_empty() {
+        return None;
+    }
+    let text = "the cluster bills money, but no backups are scheduled. Run the backup service on another machine";
+    Some(Kind::NoBackups.remark(text, "andante backup run /var/backups/andante"))
+}
+
+/// A warning for each archive that is too far behind.
+pub(super) fn lagging_archives(directory: &Directory, now_ms: u64) -> Vec<Remark> {
+    let mut findings = Vec::new();
+    for schedule in schedules(directory) {
+        let lag_ms = archive_lag_ms(&schedule, now_ms);
+        if lag_ms > ARCHIVE_LAG_MAX_MS {
+            let BackupSchedule { target, keeper, .. } = schedule;
+            let text = format!(
+                "a restore from {target} would lack the last {} min. Check that `andante backup run` is running as \
+                 {keeper}, and read its log",
+                lag_ms / MINUTE_MS
+            );
+            findings.push(Kind::ArchiveLags.remark(text, ""));
+        }
+    }
+    findings
 }
 
 fn schedules(directory: &Directory) -> Vec<BackupSchedule> {
@@ -64,7 +114,7 @@ fn schedules(directory: &Directory) -> Vec<BackupSchedule> {
 
 /// Notes a report. `Some`: the keeper that makes the backups instead.
 fn note(schedules: &mut Vec<BackupSchedule>, report: &BackupReport, now_ms: u64) -> Option<String> {
-    let BackupReport { target, keeper, every_ms, latest_ms, leaving } = report;
+    let BackupReport { target, keeper, every_ms, latest_ms, leaving, archived_ms } = report;
     let known = schedules.iter().position(|schedule| schedule.target == *target);
     if *every_ms == 0 {
         schedules.retain(|schedule| schedule.target != *target);
@@ -86,6 +136,7 @@ fn note(schedules: &mut Vec<BackupSchedule>, report: &BackupReport, now_ms: u64)
         since_ms,
         every_ms: *every_ms,
         latest_ms: *latest_ms,
+        archived_ms: *archived_ms,
     };
     let oldest = || (0..schedules.len()).min_by_key(|at| schedules[*at].heard_ms);
     match known.or_else(|| oldest().filter(|_| schedules.len() >= TARGETS_MAX)) {
@@ -165,8 +216,9 @@ impl Node {
         let now_ms = self.agreed_ms();
         let status = |schedule: BackupSchedule| {
             let overdue = is_overdue(&schedule, now_ms);
-            let BackupSchedule { target, keeper, every_ms, latest_ms, .. } = schedule;
-            BackupStatus { target, keeper, every_ms, latest_ms, overdue }
+            let archive_lag_ms = archive_lag_ms(&schedule, now_ms);
+            let BackupSchedule { target, keeper, every_ms, latest_ms, archived_ms, .. } = schedule;
+            BackupStatus { target, keeper, every_ms, latest_ms, overdue, archived_ms, archive_lag_ms }
         };
         schedules(&directory).into_iter().map(status).collect()
     }
@@ -187,7 +239,14 @@ mod tests {
     const NOW_MS: u64 = 500_000 * HOUR_MS;
 
     fn report(target: &str, keeper: &str, latest_ms: u64) -> BackupReport {
-        BackupReport { target: target.into(), keeper: keeper.into(), every_ms: HOUR_MS, latest_ms, leaving: false }
+        BackupReport {
+            target: target.into(),
+            keeper: keeper.into(),
+            every_ms: HOUR_MS,
+            latest_ms,
+            leaving: false,
+            archived_ms: 0,
+        }
     }
 
     #[test]
@@ -200,10 +259,27 @@ mod tests {
         assert_eq!(says("a", "s3://music", 0), None);
         assert_eq!(says("b", "s3://music", 1), Some("a".to_owned()));
         assert_eq!(says("b", "/backups", 2), None, "another target is another schedule");
-        assert_eq!(says("a", "s3://music", 4 * MINUTE_MS), None);
-        assert_eq!(says("b", "s3://music", 8 * MINUTE_MS), Some("a".to_owned()));
-        assert_eq!(says("b", "s3://music", 9 * MINUTE_MS), None, "it has been silent for five minutes");
-        assert_eq!(says("a", "s3://music", 9 * MINUTE_MS + 1), Some("b".to_owned()));
+        assert_eq!(says("a", "s3://music", MINUTE_MS), None);
+        assert_eq!(says("b", "s3://music", 3 * MINUTE_MS - 1), Some("a".to_owned()));
+        assert_eq!(says("b", "s3://music", 3 * MINUTE_MS), None, "it has been silent for two minutes");
+        assert_eq!(says("a", "s3://music", 3 * MINUTE_MS + 1), Some("b".to_owned()));
+    }
+
+    #[test]
+    fn the_lag_of_an_archive_is_that_of_the_latest_report_until_the_reports_stop() {
+        let mut schedules = Vec::new();
+        note(&mut schedules, &BackupReport { archived_ms: NOW_MS - 3_000, ..report("/live", "a", 1) }, NOW_MS);
+        note(&mut schedules, &report("/timer", "a", 1), NOW_MS);
+        let lags = |after_ms| schedules.iter().map(|it| archive_lag_ms(it, NOW_MS + after_ms)).collect::<Vec<_>>();
+        assert_eq!([lags(0), lags(45_000), lags(120_000)], [[3_000, 0], [3_000, 0], [123_000, 0]]);
+
+        let value = BackupSchedules { schedules }.encode_to_vec().into();
+        let settings = [(SETTING.to_owned(), Setting { value, revision: 1 })].into();
+        let directory = Directory { settings, ..Directory::default() };
+        assert_eq!(lagging_archives(&directory, NOW_MS + 45_000), []);
+        let [finding] = &lagging_archives(&directory, NOW_MS + 120_000)[..] else { panic!("one archive lags") };
+        assert!(finding.text.starts_with("a restore from /live would lack the last 2 min"), "{finding:?}");
+        assert!(no_backups(&directory).is_none() && no_backups(&Directory::default()).is_some());
     }
 
     #[test]

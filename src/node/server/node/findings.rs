@@ -2,10 +2,11 @@
 
 use andante_api::v1::Remark;
 use andante_base::{finding::Kind, metrics::Symptoms, words::counted};
+use andante_cluster::host::Leadership;
 use andante_status::disk_trend::{DiskTrend, SAMPLE_EVERY};
 use tokio::time::Instant;
 
-use super::{caps, feed_readers::FeedReaders, sampled::Sampled};
+use super::{backup_schedules, caps, feed_readers::FeedReaders, sampled::Sampled};
 
 #[derive(Default)]
 pub(super) struct OwnFindings {
@@ -28,6 +29,14 @@ impl OwnFindings {
         findings.extend(management.findings());
         findings.extend(caps::finding(topology));
         findings.extend(self.feed.sample(topology, &management.feed));
+        let directory = host.directory().borrow().clone();
+        if topology.shards.iter().any(|shard| shard.book().totals().settled_micros > 0) {
+            findings.extend(backup_schedules::no_backups(&directory));
+        }
+        // The nodes sample at different moments, so their texts would differ.
+        if matches!(*host.directory_leadership().borrow(), Leadership::Leader { .. }) {
+            findings.extend(backup_schedules::lagging_archives(&directory, clock.agreed_ms()));
+        }
         findings.extend(self.symptoms.sample(metrics, node));
         findings.extend(full_tables.lock().iter().cloned());
         for (task, cause) in host.tasks().restarting() {

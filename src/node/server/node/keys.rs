@@ -7,6 +7,7 @@
 //!
 //! Late windows keep tokens in use for longer. Each node enters the longest window of its shards in the setting, and
 //! old keys are kept that much longer. After a leak, [`drop_all`] replaces all keys in one step.
+//! A restored cluster also keeps the old cluster's keys, which never mint.
 //!
 //! Every node follows the directory. A node that is so far behind that it lacks a token's key answers
 //! `TokenError::KeyAhead`, and the caller retries.
@@ -16,10 +17,14 @@ use std::sync::Arc;
 use andante_base::{
     clock::NodeClock,
     directory_setting,
-    records::{TokenKey, TokenKeySet},
+    records::{BackupKeys, TokenKey, TokenKeySet},
     settings::{ClusterSettings, KEY_LEAD_MS, Settings, SettingsInForce},
+    token_keys::SETTING,
 };
-use andante_campaign::token::{TOKEN_KEYS_MAX, TokenKeys};
+use andante_campaign::{
+    book::KEPT_OPEN_MS,
+    token::{FormerKeys, TOKEN_KEYS_MAX, TokenKeys},
+};
 use andante_cluster::{
     directory::Directory,
     env::Rng,
@@ -33,8 +38,6 @@ use tokio::{
     time::{Duration, Instant, MissedTickBehavior, interval},
 };
 
-/// Name of the directory's setting.
-const SETTING: &str = "token_keys";
 /// Interval in which the directory's leader checks whether a step is due.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for a step; the next check tries again.
@@ -110,7 +113,7 @@ pub(super) async fn load_or_create(
             return keys.context("the token keys in the directory can't be used");
         }
         let key = TokenKey { id: 1, secret: secret(rng), published_ms: now_ms, retired_ms: 0 };
-        let set = TokenKeySet { keys: vec![key], current: 1, minting_since_ms: now_ms, late_window_ms: 0 };
+        let set = TokenKeySet { keys: vec![key], current: 1, minting_since_ms: now_ms, ..TokenKeySet::default() };
         match host.put_setting(SETTING, Some(set.encode_to_vec().into()), Some(0), deadline).await {
             // Another node may have been first: its keys count.
             Ok(_) | Err(SettingError::Mismatch { .. }) => {}
@@ -139,7 +142,36 @@ fn token_keys(set: &TokenKeySet, cluster_incarnation: u32) -> anyhow::Result<Tok
         Ok((key.id.try_into()?, secret))
     };
     let keys = set.keys.iter().map(key).collect::<Result<_, _>>()?;
-    Ok(TokenKeys::new(cluster_incarnation, keys, set.current.try_into()?)?)
+    let mut former = Vec::new();
+    for cluster in &set.former {
+        former.push(FormerKeys {
+            cluster_id: cluster.cluster_id.as_slice().try_into().context("a cluster's id must have 16 bytes")?,
+            incarnation: cluster.incarnation,
+            keys: cluster.keys.iter().map(key).collect::<Result<_, _>>()?,
+        });
+    }
+    Ok(TokenKeys::new(cluster_incarnation, keys, set.current.try_into()?)?.with_former(former))
+}
+
+/// Takes over the keys of a backup, so that the old cluster's tokens are accepted.
+pub(super) async fn restore(
+    host: &Host,
+    backup: &BackupKeys,
+    now_ms: u64,
+    deadline: Instant,
+) -> Result<(), RotateError> {
+    let restored = directory_setting::change(host, SETTING, deadline, |directory| {
+        let mut set = stored(directory)?;
+        set.restore(backup, now_ms);
+        token_keys(&set, 0).map_err(|error| RotateError::Unusable(format!("{error:#}")))?;
+        Ok((set.encode_to_vec(), ()))
+    });
+    restored.await.map(drop)
+}
+
+fn stored(directory: &Directory) -> Result<TokenKeySet, RotateError> {
+    let setting = directory.settings.get(SETTING).ok_or_else(|| RotateError::Unusable("there are none".into()))?;
+    TokenKeySet::decode(&*setting.value).map_err(|error| RotateError::Unusable(error.to_string()))
 }
 
 /// Follows the directory's keys, and makes the steps that are due while this node leads the directory.
@@ -261,8 +293,7 @@ pub(super) async fn drop_all(
 ) -> Result<(u32, Vec<u32>), RotateError> {
     let secret = secret(rng);
     let replaced = directory_setting::change(host, SETTING, deadline, |directory| {
-        let setting = directory.settings.get(SETTING).ok_or_else(|| RotateError::Unusable("there are none".into()))?;
-        let old = TokenKeySet::decode(&*setting.value).map_err(|error| RotateError::Unusable(error.to_string()))?;
+        let old = stored(directory)?;
         let new = only_new(&old, now_ms, secret.clone());
         Ok::<_, RotateError>((new.encode_to_vec(), (new.current, old.keys.iter().map(|key| key.id).collect())))
     });
@@ -273,7 +304,11 @@ pub(super) async fn drop_all(
 fn only_new(set: &TokenKeySet, now_ms: u64, secret: Vec<u8>) -> TokenKeySet {
     let id = TokenKeys::id_after(set.keys.last().map_or(0, |newest| newest.id as u8)).into();
     let keys = vec![TokenKey { id, secret, published_ms: now_ms, retired_ms: 0 }];
-    TokenKeySet { keys, current: id, minting_since_ms: now_ms, late_window_ms: set.late_window_ms }
+    let mut former = set.former.clone();
+    for cluster in &mut former {
+        cluster.keys.clear();
+    }
+    TokenKeySet { keys, current: id, minting_since_ms: now_ms, late_window_ms: set.late_window_ms, former }
 }
 
 fn keys_max(set: &TokenKeySet) -> usize {
@@ -348,17 +383,20 @@ fn drop_old(set: &TokenKeySet, now_ms: u64, lives: KeyLives) -> Option<TokenKeyS
     let expired = |key: &TokenKey| {
         key.id != set.current && key.retired_ms != 0 && now_ms >= key.retired_ms.saturating_add(kept_ms)
     };
-    if !set.keys.iter().any(expired) {
-        return None;
-    }
     let mut left = set.clone();
     left.keys.retain(|key| !expired(key));
-    Some(left)
+    // A restore keeps the old cluster's allowances open, also those without a late window.
+    let former_kept_ms = lives.overlap_ms.saturating_add(set.late_window_ms.max(KEPT_OPEN_MS));
+    for cluster in &mut left.former {
+        cluster.keys.retain(|key| now_ms < key.retired_ms.saturating_add(former_kept_ms));
+    }
+    (left != *set).then_some(left)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use andante_base::records::FormerCluster;
     use andante_base::settings::VersionedSettings;
     use andante_campaign::{
         limits::HOLD_MAX_MS,
@@ -369,7 +407,7 @@ mod tests {
 
     fn first() -> TokenKeySet {
         let key = TokenKey { id: 1, secret: vec![1; 32], published_ms: NOW, retired_ms: 0 };
-        TokenKeySet { keys: vec![key], current: 1, minting_since_ms: NOW, late_window_ms: 0 }
+        TokenKeySet { keys: vec![key], current: 1, minting_since_ms: NOW, ..TokenKeySet::default() }
     }
 
     fn lives() -> KeyLives {
@@ -496,9 +534,21 @@ mod tests {
     }
 
     #[test]
+    fn the_keys_of_a_former_cluster_expire_or_are_dropped_after_a_leak_but_its_id_stays() {
+        let former = FormerCluster { cluster_id: vec![7; 16], incarnation: 1, keys: first().keys };
+        let mut set = first();
+        set.restore(&BackupKeys { clusters: vec![former], late_window_ms: 0 }, NOW);
+        let left = |set: &TokenKeySet| (set.former.len(), set.former[0].keys.len());
+        let expiry_ms = NOW + lives().overlap_ms + KEPT_OPEN_MS;
+        assert_eq!(drop_old(&set, expiry_ms - 1, lives()), None);
+        assert_eq!(left(&drop_old(&set, expiry_ms, lives()).unwrap()), (1, 0));
+        assert_eq!(left(&only_new(&set, NOW, vec![9; 32])), (1, 0));
+    }
+
+    #[test]
     fn a_set_written_before_keys_rotated_is_due_at_once_and_loses_nothing() {
         let old = TokenKey { id: 1, secret: vec![1; 32], ..Default::default() };
-        let set = TokenKeySet { keys: vec![old], current: 1, minting_since_ms: 0, late_window_ms: 0 };
+        let set = TokenKeySet { keys: vec![old], current: 1, ..TokenKeySet::default() };
         assert_eq!(ids(&step(&set, NOW).unwrap()), (1, vec![1, 2]));
     }
 

@@ -25,6 +25,7 @@ use andante_router::{
     topology::Topology,
 };
 use futures::{Stream, StreamExt as _, stream};
+use prost::Message as _;
 use tokio::time::{Duration, Instant};
 use tonic::{Code, Request, Response, Status, metadata::MetadataMap, service::Routes};
 
@@ -120,11 +121,11 @@ impl RouterService for Handler {
         &self,
         request: Request<v1::BackUpShardRequest>,
     ) -> Result<Response<Self::BackUpShardStream>, Status> {
-        let v1::BackUpShardRequest { shard, summary_only } = *request.get_ref();
+        let shard = request.get_ref().shard;
+        let content = request.get_ref().into();
         let answer = async {
             let management = self.part(|parts| &parts.management)?;
-            let parts =
-                management.backups.back_up_here(ShardId(shard), summary_only, Instant::now() + READ_TIMEOUT).await;
+            let parts = management.backups.back_up_here(ShardId(shard), content, Instant::now() + READ_TIMEOUT).await;
             let parts = parts.map_err(|error| Status::unavailable(error.to_string()))?;
             let job = Job::new(self.workload.clone(), Tenant::OPERATOR, true);
             let in_turns = stream::unfold((job, parts), |(job, mut parts)| async move {
@@ -134,6 +135,21 @@ impl RouterService for Handler {
             Ok(in_turns.boxed())
         };
         traced(PeerCall::Backup, request.metadata(), answer).await
+    }
+
+    async fn read_shard_log(
+        &self,
+        request: Request<v1::ReadShardLogRequest>,
+    ) -> Result<Response<v1::ReadShardLogResponse>, Status> {
+        let answer = async {
+            let asked = andante_api::v1::ReadLogRequest::decode(&request.get_ref().request[..]);
+            let asked = asked.map_err(|error| Status::invalid_argument(error.to_string()))?;
+            let management = self.part(|parts| &parts.management)?;
+            let part = management.backups.read_log_here(asked, Instant::now() + READ_TIMEOUT).await;
+            let part = part.map_err(|error| Status::unavailable(error.to_string()))?;
+            Ok(v1::ReadShardLogResponse { response: part.encode_to_vec() })
+        };
+        traced(PeerCall::Log, request.metadata(), answer).await
     }
 
     async fn exchange(&self, request: Request<v1::ExchangeRequest>) -> Result<Response<v1::ExchangeResponse>, Status> {

@@ -1,8 +1,9 @@
 //! Restoring a backup into this cluster.
 //!
-//! 1. **Begin**: the cluster must have no campaigns and no owners. It is paused, and every node's incarnation is raised above the
-//!    backup's. Then each shard accepts nothing but the restore.
-//! 2. **Campaigns** are written in any order; repeating a write is safe.
+//! 1. **Begin**: the cluster must have no campaigns and no owners. It is paused, and each shard then accepts nothing but
+//!    the restore. Only then the nodes accept the old cluster's tokens, so that an early report is told to try again. Last,
+//!    the incarnation is raised above the backup's, which makes `andante ingest` read its files again.
+//! 2. **Campaigns** are written in any order, and before their tails. Repeating a write is safe.
 //! 3. **Finish**: the node reads everything back from the shards and compares it with the backup. Only then the shards
 //!    open. The cluster stays paused until the operator resumes it.
 //!
@@ -14,16 +15,17 @@ use andante_api::v1;
 use andante_base::{
     backup_records,
     blocked::BlockError,
-    feature, listener_keys,
+    directory_setting, feature, listener_keys,
     owners::{self, RecordError},
-    records::BackupRecords,
+    records::{BackupKeys, BackupRecords, Pause},
     settings::ClusterSettings,
+    surface_list,
 };
 use andante_campaign::{
     backup::LedgersDigest,
     proto::{
-        Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, Track, journal_entry::Entry,
-        restore::Step,
+        Campaign, CampaignBackup, LostTime, RestoreBegin, RestoreCampaigns, RestoreFinish, TailBackup, Track,
+        journal_entry::Entry, restore::Step,
     },
     token::{campaign_key, track_key},
 };
@@ -35,7 +37,10 @@ use futures::{StreamExt as _, TryStreamExt as _, future::try_join_all, stream};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{Node, SettingsChangeError};
+use super::{
+    Node, SettingsChangeError,
+    keys::{self, RotateError},
+};
 
 /// A backup, as a restore needs to know it before the first campaign.
 #[derive(Debug, Clone)]
@@ -56,6 +61,8 @@ pub struct BackedUp {
     pub backup_ms: u64,
     /// The tracks that were blocked in that cluster.
     pub blocked_tracks: Vec<v1::BlockedTrack>,
+    /// The keys of that cluster's tokens. A backup from before feature level 9 has none.
+    pub token_keys: Option<BackupKeys>,
 }
 
 /// Why a step of a restore failed. Each step may be repeated.
@@ -91,6 +98,15 @@ impl From<RecordError> for RestoreError {
     fn from(error: RecordError) -> Self {
         match error {
             RecordError::Setting(error) => Self::Directory(error),
+            other => Self::NotRestorable(other.to_string()),
+        }
+    }
+}
+
+impl From<RotateError> for RestoreError {
+    fn from(error: RotateError) -> Self {
+        match error {
+            RotateError::Setting(error) => Self::Directory(error),
             other => Self::NotRestorable(other.to_string()),
         }
     }
@@ -155,7 +171,8 @@ impl Node {
     ) -> Result<bool, RestoreError> {
         let refuse = |why: String| Err(RestoreError::NotRestorable(why));
         let level = self.host.directory().borrow().cluster.as_ref().map_or(0, |cluster| cluster.feature_level);
-        let needed = backup.feature_level;
+        let keeps_tokens = backup.token_keys.is_some();
+        let needed = backup.feature_level.max(if keeps_tokens { feature::ARCHIVE } else { 0 });
         if level < needed {
             return refuse(format!(
                 "the backup needs a cluster of feature level {needed}, but this one has level {level}. {}",
@@ -176,6 +193,10 @@ impl Node {
         }
         let shards = self.summaries(deadline).await?;
         let progress = progress(&shards, &backup.backup_id).map_err(RestoreError::NotRestorable)?;
+        let has_had_campaigns = |summary: &ShardSummary| summary.restoration.is_none() && summary.next_incarnation > 1;
+        if keeps_tokens && shards.iter().any(has_had_campaigns) {
+            return refuse("the cluster has had campaigns of its own. Restore the backup into a new cluster".into());
+        }
         // The account of such an owner would stay, and the backup's account of that name would be lost.
         if shards.iter().all(|summary| summary.restoration.is_none())
             && let Some(owner) = self.management.any_owner(deadline).await?
@@ -188,9 +209,8 @@ impl Node {
             return Ok(progress == Progress::Finished);
         }
         // The pause comes first, so a node that confirms the incarnation has it too.
-        self.router.blocked.set_paused(true, deadline).await?;
-        self.host.raise_incarnation(incarnation.into(), deadline).await?;
-        self.management.backups.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
+        let since_ms = self.agreed_ms();
+        self.router.blocked.change_pause(|_| Pause::of_all(since_ms), deadline).await?;
         // Once all shards have begun, the backup's records may have brought later settings and the default terms.
         if shards.iter().any(|summary| summary.restoration.is_none()) {
             self.restore_settings(&backup.settings, deadline).await?;
@@ -199,12 +219,17 @@ impl Node {
         self.restore_blocks(&backup.blocked_tracks, deadline).await?;
         let lost = LostTime { from_ms: backup.backup_ms, until_ms: self.agreed_ms(), late_window_ms: 0 };
         let lost = Some(lost).filter(|lost| lost.from_ms > 0);
-        let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost });
+        let begin = Step::Begin(RestoreBegin { next_incarnation: backup.next_incarnation, lost, keeps_tokens });
         let shards = (0..self.info.shards).map(ShardId);
         try_join_all(
             shards.map(|shard| self.management.backups.restore(shard, &backup.backup_id, begin.clone(), deadline)),
         )
         .await?;
+        if let Some(token_keys) = &backup.token_keys {
+            keys::restore(&self.host, token_keys, self.agreed_ms(), deadline).await?;
+        }
+        self.host.raise_incarnation(incarnation.into(), deadline).await?;
+        self.management.backups.until_incarnation(incarnation, &|| self.incarnation(), deadline).await?;
         tracing::info!(incarnation, campaigns = backup.campaigns, "restore begun");
         Ok(false)
     }
@@ -238,13 +263,15 @@ impl Node {
         let mut ledgers: Vec<&Vec<u8>> = Vec::new();
         for entry in final_ledgers {
             match backup_records::unpack(entry).map_err(undecodable)? {
-                Some(BackupRecords { settings, blocks, owners, journal, listener_keys, tracks }) => {
+                Some(BackupRecords { settings, blocks, owners, journal, listener_keys, tracks, surfaces, tails }) => {
                     records.settings = settings.or(records.settings);
                     records.blocks.extend(blocks);
                     records.owners.extend(owners);
                     records.journal.extend(journal);
                     records.listener_keys.extend(listener_keys);
                     records.tracks.extend(tracks);
+                    records.surfaces = surfaces.or(records.surfaces);
+                    records.tails.extend(tails);
                 }
                 None => ledgers.push(entry),
             }
@@ -256,6 +283,10 @@ impl Node {
         for bytes in &records.tracks {
             let track = Track::decode(&bytes[..]).map_err(undecodable)?;
             shards.entry(self.host.shard_of(track_key(&track.id))).or_default().tracks.push(track);
+        }
+        for bytes in &records.tails {
+            let tail = TailBackup::decode(&bytes[..]).map_err(undecodable)?;
+            shards.entry(self.host.shard_of(tail.campaign)).or_default().tails.push(tail);
         }
         let has_entry = |is_it: fn(&Entry) -> bool| {
             let ledgers = shards.values().flat_map(|batch| &batch.final_ledgers);
@@ -287,8 +318,14 @@ impl Node {
         records: &BackupRecords,
         deadline: Instant,
     ) -> Result<(), RestoreError> {
-        let BackupRecords { settings, blocks, owners, journal: _, listener_keys, tracks: _ } = records;
-        if settings.is_none() && blocks.is_empty() && owners.is_empty() && listener_keys.is_empty() {
+        let BackupRecords { settings, blocks, owners, journal: _, listener_keys, tracks: _, surfaces, tails: _ } =
+            records;
+        if settings.is_none()
+            && surfaces.is_none()
+            && blocks.is_empty()
+            && owners.is_empty()
+            && listener_keys.is_empty()
+        {
             return Ok(());
         }
         match self.management.backups.summary(ShardId(0), deadline).await?.restoration {
@@ -299,6 +336,11 @@ impl Node {
         if let Some(settings) = settings {
             let settings = v1::ClusterSettings::decode(&settings[..]).map_err(undecodable)?;
             self.restore_settings(&settings.into(), deadline).await?;
+        }
+        if let Some(surfaces) = surfaces {
+            // This cluster has issued no token yet, so its own numbers mean nothing.
+            let replace = |_: &_| Ok::<_, SettingError>((surfaces.clone(), ()));
+            directory_setting::change(&self.host, surface_list::SETTING, deadline, replace).await?;
         }
         listener_keys::restore(&self.host, listener_keys, deadline).await?;
         let blocks: Result<Vec<_>, _> = blocks.iter().map(|block| v1::BlockedTrack::decode(&block[..])).collect();
@@ -340,7 +382,7 @@ impl Node {
             )));
         }
         try_join_all((0..).map(ShardId).zip(shards).map(|(shard, ShardSummary { campaigns, digest, .. })| {
-            let step = Step::Finish(RestoreFinish { campaigns, digest });
+            let step = Step::Finish(RestoreFinish { campaigns, digest, now_ms: self.agreed_ms() });
             self.management.backups.restore(shard, backup_id, step, deadline)
         }))
         .await?;
@@ -367,6 +409,7 @@ mod tests {
             finished,
             campaigns: 7,
             digest: LedgersDigest::of(&[7]).to_bytes().to_vec(),
+            keeps_tokens: true,
         });
         ShardSummary { campaigns, digest, restoration, ..Default::default() }
     }

@@ -18,7 +18,11 @@ use tokio::{
 };
 
 use super::{
-    backup_schedules::furthest_behind, certificates::CertificateWatch, findings::OwnFindings, sampled::Sampled, tables,
+    backup_schedules::{furthest_behind, largest_archive_lag_ms},
+    certificates::CertificateWatch,
+    findings::OwnFindings,
+    sampled::Sampled,
+    tables,
     watch::watch_status,
 };
 
@@ -172,6 +176,7 @@ impl Rate {
 fn backups(directory: &Directory, now_ms: u64, metrics: &Metrics) {
     let (age_ms, every_ms) = furthest_behind(directory, now_ms);
     metrics.backup_age.set((age_ms / 1_000) as i64);
+    metrics.archive_lag.set((largest_archive_lag_ms(directory, now_ms) / 1_000) as i64);
     metrics.backup_interval.set((every_ms / 1_000) as i64);
 }
 

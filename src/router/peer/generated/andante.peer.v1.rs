@@ -1245,11 +1245,14 @@ pub struct BackUpShardRequest {
     /// If true, only the last message with the summary is sent.
     #[prost(bool, tag = "2")]
     pub summary_only: bool,
+    /// If true, the stream has the records of the book instead of campaigns and final ledgers. Feature level 9.
+    #[prost(bool, tag = "3")]
+    pub snapshot: bool,
 }
 /// A part of the campaigns, or the end.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackUpShardResponse {
-    /// Campaigns, each an encoded andante.book.v1.CampaignBackup.
+    /// Campaigns, each an encoded andante.book.v1.CampaignBackup. In a snapshot, each is an andante.node.v1.SnapshotRecord.
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub campaigns: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     /// The summary. Only the last message has it.
@@ -1258,6 +1261,20 @@ pub struct BackUpShardResponse {
     /// Final ledgers of deleted campaigns, each an encoded andante.book.v1.Campaign.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub final_ledgers: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+/// Which part of a shard's log.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadShardLogRequest {
+    /// An encoded andante.v1.ReadLogRequest.
+    #[prost(bytes = "vec", tag = "1")]
+    pub request: ::prost::alloc::vec::Vec<u8>,
+}
+/// A part of a shard's log.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadShardLogResponse {
+    /// An encoded andante.v1.ReadLogResponse.
+    #[prost(bytes = "vec", tag = "1")]
+    pub response: ::prost::alloc::vec::Vec<u8>,
 }
 /// What the shard holds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1782,6 +1799,33 @@ pub mod router_service_client {
                 .insert(GrpcMethod::new("andante.peer.v1.RouterService", "BackUpShard"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Returns committed commands of a shard from the called node's replica, for the archive. Feature level 9.
+        pub async fn read_shard_log(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadShardLogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadShardLogResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/andante.peer.v1.RouterService/ReadShardLog",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("andante.peer.v1.RouterService", "ReadShardLog"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Sends the reports of the calling node's cells to the leader of their shards, and returns weights and allowances.
         pub async fn exchange(
             &mut self,
@@ -1892,6 +1936,14 @@ pub mod router_service_server {
             request: tonic::Request<super::BackUpShardRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::BackUpShardStream>,
+            tonic::Status,
+        >;
+        /// Returns committed commands of a shard from the called node's replica, for the archive. Feature level 9.
+        async fn read_shard_log(
+            &self,
+            request: tonic::Request<super::ReadShardLogRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadShardLogResponse>,
             tonic::Status,
         >;
         /// Sends the reports of the calling node's cells to the leader of their shards, and returns weights and allowances.
@@ -2209,6 +2261,51 @@ pub mod router_service_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/andante.peer.v1.RouterService/ReadShardLog" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadShardLogSvc<T: RouterService>(pub Arc<T>);
+                    impl<
+                        T: RouterService,
+                    > tonic::server::UnaryService<super::ReadShardLogRequest>
+                    for ReadShardLogSvc<T> {
+                        type Response = super::ReadShardLogResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadShardLogRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as RouterService>::read_shard_log(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadShardLogSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

@@ -1,12 +1,8 @@
 //! `andante backup`.
 
-use std::{
-    collections::BTreeSet,
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{collections::BTreeSet, fmt::Display, path::PathBuf, process::ExitCode};
 
-use andante_backup::{self as backup, Manifest, ReadShard, Restored};
+use andante_backup::{self as backup, Manifest, ReadShard, Verified};
 use andante_cluster::env::Env;
 use andante_ui_shared::{
     connect::Common,
@@ -18,7 +14,10 @@ use andante_ui_shared::{
 use clap::Subcommand;
 use serde::Serialize;
 
-use super::backup_schedule;
+use super::{
+    backup_schedule::{self, TargetArgs},
+    restore,
+};
 
 /// Back up a cluster, verify a backup, or restore a backup into a new cluster.
 #[derive(Debug, clap::Args)]
@@ -35,20 +34,12 @@ enum Command {
     /// instead and needs no cluster.
     #[command(after_help = CREATE_HELP)]
     Create(Create),
-    /// Check that a backup is complete and undamaged.
+    /// Check that a backup is complete and undamaged, and replay its archive.
     ///
-    /// The command reads every file of the backup. It needs no cluster.
+    /// The command says up to which second a restore would bring the data back. It needs no cluster.
     #[command(after_help = VERIFY_HELP)]
     Verify(Verify),
-    /// Restore a backup into a running cluster that has no campaigns.
-    ///
-    /// The cluster may have any number of nodes and shards. Stop the old cluster first, or both will spend the same
-    /// budgets. If the command is interrupted, it is safe to repeat it.
-    ///
-    /// The backup lacks what happened after it, so the cluster starts paused. On a terminal, the command resumes it if
-    /// you confirm that the old cluster did nothing later. Otherwise run `andante cluster resume` when you are ready.
-    #[command(after_help = RESTORE_HELP)]
-    Restore(Restore),
+    Restore(restore::Args),
     #[command(flatten)]
     Scheduled(backup_schedule::Command),
 }
@@ -67,23 +58,12 @@ Exit codes:
 const VERIFY_HELP: &str = "\
 Examples:
   andante backup verify /var/backups/andante
+  andante backup verify s3://music/andante
 
 Exit codes:
   0  The backup is complete.
   1  The backup is damaged or incomplete.
-  3  The directory does not exist.";
-
-const RESTORE_HELP: &str = "\
-Examples:
-  andante backup restore /var/backups/andante --dry-run
-  andante backup restore /var/backups/andante --paused
-
-Exit codes:
-  0     The backup was restored and verified.
-  1     The backup is damaged or incomplete.
-  3     The directory does not exist.
-  4     The cluster cannot accept this backup.
-  5, 6  The restore was interrupted. Repeat the command.";
+  3  The directory or the backup does not exist.";
 
 #[derive(Debug, clap::Args)]
 struct Create {
@@ -99,27 +79,29 @@ struct Create {
 
 #[derive(Debug, clap::Args)]
 struct Verify {
-    /// The directory that contains the backup (required).
-    #[arg(value_parser = typed::directory())]
-    dir: PathBuf,
+    #[command(flatten)]
+    source: Source,
     /// Print the result as JSON.
     #[arg(long)]
     json: bool,
 }
 
+/// The options that select a backup.
 #[derive(Debug, clap::Args)]
-struct Restore {
-    /// The directory that contains the backup (required).
-    #[arg(value_parser = typed::directory())]
-    dir: PathBuf,
-    /// Verify the backup and check that the cluster can accept it, but change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Leave the cluster paused without asking.
-    #[arg(long)]
-    paused: bool,
+pub(super) struct Source {
     #[command(flatten)]
-    common: Common,
+    target_args: TargetArgs,
+    /// The name of the backup, as `andante backup list` shows it. The default is the newest one. Only the newest one is
+    /// continued by the archive.
+    #[arg(long)]
+    name: Option<String>,
+}
+
+impl Source {
+    /// Finds the backup, and downloads it if it is in a bucket. `restored_id` is the cluster that is about to get it, if any.
+    pub(super) async fn locate(self, restored_id: &str) -> Result<backup::Located, Failure> {
+        Ok(backup::locate(&self.target_args.target()?, self.name.as_deref(), restored_id).await?)
+    }
 }
 
 impl Args {
@@ -127,7 +109,7 @@ impl Args {
         match &self.command {
             Command::Create(args) => args.common.json,
             Command::Verify(args) => args.json,
-            Command::Restore(args) => args.common.json,
+            Command::Restore(args) => args.json(),
             Command::Scheduled(command) => command.json(),
         }
     }
@@ -170,25 +152,34 @@ impl From<&Manifest> for Summary {
     }
 }
 
-/// Result of a restore, or of a dry run.
+/// A backup with what its archive adds.
 #[derive(Debug, Serialize)]
-struct RestoreSummary {
+pub(super) struct VerifiedSummary {
+    /// Its counts of campaigns and final ledgers are those after the replay.
+    #[serde(flatten)]
     backup: Summary,
-    /// Incarnation of the restored cluster.
-    incarnation: u64,
-    shards: u32,
-    dry_run: bool,
-    repeated: bool,
-    /// The time since the last moment that the backup has, by this machine's clock.
-    age_ms: u64,
+    /// A restore has every write that was acknowledged before this time.
+    complete_ms: u64,
+    archive_files: u64,
+    torn_file: Option<String>,
 }
 
-/// What to do about the pause of a restored or recovered cluster.
-pub(super) const PAUSED: &str =
-    "The cluster is paused. Repeat the lost changes, and then run `andante cluster resume`.";
+impl From<&Verified> for VerifiedSummary {
+    fn from(verified: &Verified) -> Self {
+        let Verified { manifest, complete_ms, campaigns, final_ledgers, archive_files, torn_file, .. } = verified;
+        Self {
+            backup: Summary { campaigns: *campaigns, final_ledgers: *final_ledgers, ..manifest.into() },
+            complete_ms: *complete_ms,
+            archive_files: *archive_files,
+            torn_file: torn_file.clone(),
+        }
+    }
+}
 
 /// The progress display has no bar, because the number of campaigns is not known in advance.
-const COUNTED: &str = "{spinner} {pos} campaigns {per_sec} {elapsed}";
+pub(super) const COUNTED: &str = "{spinner} {pos} campaigns {per_sec} {elapsed}";
+/// A running cluster sends its campaigns as several records each.
+const RECORDS: &str = "{spinner} {pos} records {per_sec} {elapsed}";
 
 pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let output = Output::new(args.json());
@@ -205,78 +196,65 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let shown = OfflineSummary { backup: Summary::from(&manifest), read };
             output.result(&shown, |shown| {
                 let remarks = remarks(&shown.read).into_iter().map(|remark| format!("\n{remark}"));
-                format!("{}{}", describe(&dir, &shown.backup), remarks.collect::<String>())
+                format!("{}{}", describe(dir.display(), &shown.backup), remarks.collect::<String>())
             })?;
             if shown.read.iter().any(|shard| shard.applied_index.is_none()) {
                 return Ok(ExitCode::from(FAILED));
             }
         }
         Command::Create(Create { dir, from_directory: None, common }) => {
-            let bar = bar(common.json, None, COUNTED);
+            let bar = bar(common.json, None, RECORDS);
             let client = common.client()?;
             let on_stall = |reason: &str| bar.suspend(|| output.note(format!("waiting   {reason}")));
             let created =
-                backup::create_and_report_stalls(&client, &dir, &|campaigns| bar.inc(campaigns), &on_stall).await;
+                backup::create_and_report_stalls(&client, &dir, None, &|records| bar.inc(records), &on_stall).await;
             bar.finish_and_clear();
             let manifest = created.map_err(Failure::from)?;
-            output.result(&Summary::from(&manifest), |shown| describe(&dir, shown))?;
+            output.result(&Summary::from(&manifest), |shown| describe(dir.display(), shown))?;
         }
-        Command::Verify(Verify { dir, json }) => {
-            let bar = bar(json, None, COUNTED);
-            let read = dir.clone();
-            let shown = bar.clone();
-            let verified = tokio::task::spawn_blocking(move || backup::verify(&read, |seen| shown.inc(seen))).await?;
-            bar.finish_and_clear();
-            let manifest = verified.map_err(Failure::from)?;
-            output.result(&Summary::from(&manifest), |shown| {
-                format!("{}\nThe backup is complete.", describe(&dir, shown))
-            })?;
-        }
-        Command::Restore(args) => restore(args, output).await?,
+        Command::Verify(args) => verify(args, output).await?,
+        Command::Restore(args) => restore::run(args).await?,
         Command::Scheduled(command) => return backup_schedule::run(command).await,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn restore(Restore { dir, dry_run, paused, common }: Restore, output: Output) -> anyhow::Result<()> {
-    let bar = bar(common.json, None, COUNTED);
-    let client = common.client()?;
+async fn verify(Verify { source, json }: Verify, output: Output) -> anyhow::Result<()> {
+    let located = source.locate("").await?;
+    let bar = bar(json, None, COUNTED);
+    let dir = located.dir.clone();
     let shown = bar.clone();
-    let restored = backup::restore(&client, &dir, dry_run, move |campaigns| shown.inc(campaigns)).await;
+    let verified = tokio::task::spawn_blocking(move || backup::verify(&dir, |seen| shown.inc(seen))).await?;
     bar.finish_and_clear();
-    let Restored { manifest, incarnation, shards, repeated } = restored.map_err(Failure::from)?;
-    let age_ms = time::now_ms().saturating_sub(manifest.begun_ms);
-    let summary = RestoreSummary { backup: Summary::from(&manifest), incarnation, shards, dry_run, repeated, age_ms };
-    output.result(&summary, describe_restore)?;
-    if dry_run || repeated || paused {
-        return Ok(());
-    }
-    let question = "If the old cluster billed and changed nothing after that time, the campaigns can run now. Did it stop by then?";
-    if output.confirm(question.to_owned()).await? == Some(true) {
-        resume(&common).await?;
-    }
-    Ok(())
-}
-
-/// Runs `andante cluster resume`.
-pub(super) async fn resume(common: &Common) -> anyhow::Result<()> {
-    let was_paused = common.client()?.resume_cluster().await?.was_paused;
-    let text = match was_paused {
-        true => "The cluster is resumed. Campaigns that were paused one by one stay paused.",
-        false => "The cluster was not paused.",
+    let verified = verified.map_err(Failure::from)?;
+    let verdict = match verified.is_too_new() {
+        true => "The files are complete. This program is older than the cluster, so it cannot replay them.",
+        false => "The backup is complete.",
     };
-    Output::new(common.json).result(&serde_json::json!({ "was_paused": was_paused }), |_| text.to_owned())?;
-    Ok(())
+    output.result(&VerifiedSummary::from(&verified), |shown| {
+        format!("{}\n{}\n{verdict}", describe(&located.shown, &shown.backup), describe_archive(&verified))
+    })
 }
 
 /// The last moment that a backup has.
-fn as_of(begun_ms: u64) -> String {
+pub(super) fn as_of(begun_ms: u64) -> String {
     if begun_ms == 0 { "an unknown time".to_owned() } else { time::show(begun_ms) }
 }
 
-fn describe(dir: &Path, shown: &Summary) -> String {
+/// What the archive adds to a backup.
+pub(super) fn describe_archive(verified: &Verified) -> String {
+    let mut text = match verified.archive_files {
+        0 => "archive   none".to_owned(),
+        files => format!("archive   {}, up to {}", counted(files, "file"), as_of(verified.complete_ms)),
+    };
+    if let Some(torn) = &verified.torn_file {
+        text += &format!("\nleft out  {torn}, which is torn");
+    }
+    text
+}
+
+fn describe(dir: impl Display, shown: &Summary) -> String {
     let Summary { cluster_id, incarnation, begun_ms, campaigns, final_ledgers, shards, bytes, digest } = shown;
-    let dir = dir.display();
     let as_of = as_of(*begun_ms);
     let campaigns = counted(*campaigns, "campaign");
     let shards = counted(*shards as u64, "shard");
@@ -313,28 +291,6 @@ fn remarks(read: &[ReadShard]) -> Vec<String> {
         ));
     }
     remarks
-}
-
-fn describe_restore(shown: &RestoreSummary) -> String {
-    let RestoreSummary { backup: Summary { campaigns, digest, .. }, incarnation, shards, dry_run, repeated, .. } =
-        shown;
-    let campaigns = counted(*campaigns, "campaign");
-    let shards = counted(u64::from(*shards), "shard");
-    let mut as_of = as_of(shown.backup.begun_ms);
-    if shown.backup.begun_ms > 0 {
-        as_of += &format!(", {} ago", time::length(shown.age_ms / 1_000 * 1_000));
-    }
-    match (dry_run, repeated) {
-        (_, true) => format!("This backup of {campaigns} has already been restored. Nothing was changed."),
-        (true, _) => format!("{campaigns} can be restored into {shards}, as of {as_of}. Nothing was changed."),
-        (false, _) => format!(
-            "restored  {campaigns} into {shards}\n\
-             as of     {as_of}\n\
-             digest    {digest}, verified\n\
-             cluster   incarnation {incarnation}\n\
-             This cluster cannot bill plays of tracks that the old cluster promoted.\n{PAUSED}"
-        ),
-    }
 }
 
 #[cfg(test)]

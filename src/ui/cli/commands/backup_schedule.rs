@@ -14,13 +14,16 @@ use andante_ui_shared::{
 use clap::{Subcommand, ValueEnum};
 use serde::Serialize;
 
-/// The shortest interval between backups. A scheduler reports to the cluster only once a minute.
+use super::{backup::describe_archive, node::signal};
+
+/// The shortest interval between backups. A shorter one would gain nothing beside the archive.
 const EVERY_MIN_MS: u64 = 60_000;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Make backups on a schedule and remove old ones.
+    /// Make backups on a schedule, archive the logs in between, and remove old backups.
     ///
+    /// The archive gets the cluster's writes every three seconds.
     /// Each new backup is verified before an old one is removed. You can run the command on several machines with the
     /// same target. The cluster then chooses one of them to make the backups, and the others stand by.
     #[command(after_help = RUN_HELP)]
@@ -28,9 +31,9 @@ pub(super) enum Command {
     /// List the backups in a target, oldest first.
     #[command(after_help = LIST_HELP)]
     List(List),
-    /// Download a backup from a bucket and verify it.
+    /// Download a backup and its archive from a bucket, and verify them.
     ///
-    /// A backup in a directory needs no download, because `andante backup restore` reads it from TARGET/NAME.
+    /// A restore does not need this command, because it downloads the backup itself.
     #[command(after_help = FETCH_HELP)]
     Fetch(Fetch),
     /// Tell the cluster to stop expecting backups in a target.
@@ -114,10 +117,10 @@ pub(super) struct Run {
     /// The time between two backups, such as 30m or 6h. The minimum is 1m.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = every)]
     every: u64,
-    /// How many backups of this cluster to keep. Older ones are removed.
+    /// How many of this cluster's newest backups to keep. The first backup of each day is also kept, for 31 days.
     #[arg(long, value_name = "COUNT", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..))]
     keep: u32,
-    /// Make one backup now and exit. If a timer runs the command, set --every to the timer's interval, so that the
+    /// Make one backup now and exit, without an archive. If a timer runs the command, set --every to the timer's interval, so that the
     /// cluster knows when a backup is overdue.
     #[arg(long)]
     once: bool,
@@ -224,12 +227,12 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<ExitCode> {
             output.result(&stored, |stored| describe(stored))?;
         }
         Command::Fetch(Fetch { target_args, dir, name, .. }) => {
-            let manifest = backup::fetch(&target_args.target()?, name.as_deref(), &dir).await.map_err(Failure::from)?;
-            output.result(&manifest, |manifest| {
+            let fetched = backup::fetch(&target_args.target()?, name.as_deref(), &dir).await.map_err(Failure::from)?;
+            output.result(&fetched.manifest, |manifest| {
                 let dir = dir.display();
                 let begun = time::show(manifest.begun_ms);
                 let campaigns = counted(manifest.campaigns, "campaign");
-                format!("fetched   {campaigns}, backed up at {begun}\nverified  {dir}")
+                format!("fetched   {campaigns}, backed up at {begun}\n{}\nverified  {dir}", describe_archive(&fetched))
             })?;
         }
         Command::Unschedule(Unschedule { target_args, common }) => {
@@ -246,10 +249,10 @@ async fn make(args: Run, output: Output) -> anyhow::Result<ExitCode> {
     let schedule = Schedule { every: Duration::from_millis(every), keep: keep as usize };
     let scheduler =
         Scheduler::new(common.client()?, target_args.target()?, staging, schedule).map_err(Failure::from)?;
-    let bar = bar(common.json, None, "{spinner} {pos} campaigns {msg} {elapsed}");
+    let bar = bar(common.json, None, "{spinner} {pos} records {msg} {elapsed}");
     // A service keeps running even if its output is closed, so write errors are ignored.
     let notify = |event: ScheduleEvent<'_>| match event {
-        ScheduleEvent::Read(campaigns) => bar.inc(campaigns),
+        ScheduleEvent::Read(records) => bar.inc(records),
         ScheduleEvent::Stored(_) => bar.set_message("stored"),
         ScheduleEvent::Stalled(reason) => bar.suspend(|| output.note(format!("waiting   {reason}"))),
         ScheduleEvent::Made(stored, manifest) => bar.suspend(|| {
@@ -262,6 +265,8 @@ async fn make(args: Run, output: Output) -> anyhow::Result<ExitCode> {
                 )
             });
         }),
+        ScheduleEvent::Missed(why) => bar.suspend(|| output.note(format!("missed    {why}, so a new backup is made"))),
+        ScheduleEvent::CaughtUp => bar.suspend(|| output.note("archive   continues")),
         ScheduleEvent::Removed(name) => bar.suspend(|| output.note(format!("removed   {name}"))),
         ScheduleEvent::Failed(error) => bar.suspend(|| output.note(format!("failed    {error} (will be retried)"))),
         ScheduleEvent::StandingBy(other) => {
@@ -276,7 +281,11 @@ async fn make(args: Run, output: Output) -> anyhow::Result<ExitCode> {
         made.map_err(Failure::from)?.ok_or_else(standing_by)?;
         return Ok(ExitCode::SUCCESS);
     }
-    match scheduler.run(&notify).await.map_err(Failure::from)? {}
+    tokio::select! {
+        failed = scheduler.run(&notify) => match failed.map_err(Failure::from)? {},
+        _ = signal() => scheduler.leave().await,
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn describe(stored: &[StoredBackup]) -> String {

@@ -11,7 +11,7 @@ use andante_ui_shared::{
 };
 use clap::Subcommand;
 
-use super::{activity, backup, cluster_settings, operation, recover, setup, status, upgrade};
+use super::{activity, cluster_settings, operation, recover, restore, setup, status, upgrade};
 
 /// Inspect the cluster, move shards and maintain nodes.
 #[derive(Debug, clap::Args)]
@@ -234,7 +234,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::Setup(args) => setup::run(args).await,
         Command::Settings(args) => cluster_settings::run(args).await,
         Command::Recover(args) => recover::run(args).await,
-        Command::Resume(common) => backup::resume(&common).await.map(|()| ExitCode::SUCCESS),
+        Command::Resume(common) => restore::resume(&common).await.map(|()| ExitCode::SUCCESS),
     }
 }
 

@@ -1,13 +1,13 @@
 //! `andante cluster recover`.
 
-use std::{cmp::Reverse, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
-use andante_backup::recover::{CampaignReport, Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
+use andante_backup::recover::{Fork, Options, RecoverError, Recovery, Report, Side, SurvivingReplicas};
 use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_cluster::{env::Env, host::offline};
 use andante_ui_shared::{
     failure::{Failure, REFUSED},
-    look::{bar, counted, money, table},
+    look::{bar, counted, table},
     output::Output,
     time,
 };
@@ -15,10 +15,7 @@ use comfy_table::Table;
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 
-use super::backup::PAUSED;
-
-/// How many of the campaigns with the most money held back are listed. `recovered.json` lists all of them.
-const SHOWN_MAX: usize = 10;
+use super::restore::{PAUSED, REPORT_AGAIN};
 
 const HELP: &str = "\
 Examples:
@@ -33,8 +30,7 @@ Exit codes:
 
 /// Turn one stopped node into a cluster of its own after most nodes are permanently lost.
 ///
-/// The command first shows which data has survived, which writes may be lost, and how much money it will hold back to
-/// prevent double spending. It changes nothing until you confirm.
+/// The command first shows which data has survived, and which writes may be lost. It changes nothing until you confirm.
 ///
 /// If writes may be lost, the command revokes all access tokens. The cluster then starts paused, unless you confirm that
 /// the lost nodes stopped at the time of the latest entry. `andante cluster resume` lifts that pause.
@@ -185,7 +181,7 @@ fn nodes<'a>(nodes: impl IntoIterator<Item = &'a u64>) -> String {
 }
 
 fn describe(report: &Report) -> String {
-    let Report { node_id, removed, latest_ms, may_lack_writes, held_back, .. } = report;
+    let Report { node_id, removed, latest_ms, may_lack_writes, .. } = report;
     let mut text = format!("{}\n", replica_table(report));
     if !report.forks.is_empty() {
         text += &format!("{}\n", fork_table(&report.forks));
@@ -194,27 +190,15 @@ fn describe(report: &Report) -> String {
     text += &format!("kept node     {node_id}\nremoved nodes {removed}\n");
     let latest = if *latest_ms == 0 { "unknown".to_owned() } else { time::show(*latest_ms) };
     text += &format!("latest entry  {latest}\n");
-    text += match may_lack_writes {
-        true => "later writes  may be lost, so all access tokens will be revoked\n",
-        false => "later writes  none, unless these directories are old copies. In that case, pass --paused\n",
-    };
-    let micros: u64 = held_back.iter().map(|campaign| campaign.micros).sum();
-    if micros == 0 {
-        return text + "held back     nothing";
+    text + match may_lack_writes {
+        true => "later writes  may be lost, so all access tokens will be revoked",
+        false => "later writes  none, unless these directories are old copies. In that case, pass --paused",
     }
-    text += &format!(
-        "held back     {} from {}, because the lost nodes may have billed it\n\
-         Outcomes that are reported later can still be billed from this money.\n{}",
-        money(micros),
-        counted(held_back.len() as u64, "campaign"),
-        held_back_table(held_back)
-    );
-    text
 }
 
 fn replica_table(report: &Report) -> Table {
-    let mut table = table(["", "nodes (last log entry)", "used", "may be lost", "campaigns", "held back"]);
-    let row = |name: String, surviving: &SurvivingReplicas, campaigns: String, held_back: String| {
+    let mut table = table(["", "nodes (last log entry)", "used", "may be lost", "campaigns"]);
+    let row = |name: String, surviving: &SurvivingReplicas, campaigns: String| {
         let SurvivingReplicas { replicas, old_copies, best, more_on } = surviving;
         let old = |node: &u64| if old_copies.contains(node) { ", old copy" } else { "" };
         let replicas: Vec<String> =
@@ -225,26 +209,11 @@ fn replica_table(report: &Report) -> Table {
             Some(_) => format!("writes only on nodes {}", nodes(more_on)),
         };
         let best = best.map_or("none".to_owned(), |node| format!("node {node}"));
-        [name, replicas.join(" "), best, lost, campaigns, held_back]
+        [name, replicas.join(" "), best, lost, campaigns]
     };
-    table.add_row(row("directory".to_owned(), &report.directory, String::new(), String::new()));
+    table.add_row(row("directory".to_owned(), &report.directory, String::new()));
     for shard in &report.shards {
-        let held_back = money(shard.held_back_micros);
-        let held_back = if shard.was_behind { format!("{held_back} (all, replica was behind)") } else { held_back };
-        table.add_row(row(format!("shard {}", shard.shard), &shard.surviving, shard.campaigns.to_string(), held_back));
-    }
-    table
-}
-
-fn held_back_table(held_back: &[CampaignReport]) -> Table {
-    let mut most: Vec<&CampaignReport> = held_back.iter().collect();
-    most.sort_by_key(|campaign| Reverse(campaign.micros));
-    let mut table = table(["campaign", "held back", "until"]);
-    for CampaignReport { campaign, micros, until_ms } in most.iter().take(SHOWN_MAX) {
-        table.add_row([campaign.clone(), money(*micros), time::show(*until_ms)]);
-    }
-    if most.len() > SHOWN_MAX {
-        table.add_row([format!("{} more", most.len() - SHOWN_MAX), String::new(), String::new()]);
+        table.add_row(row(format!("shard {}", shard.shard), &shard.surviving, shard.campaigns.to_string()));
     }
     table
 }
@@ -258,6 +227,7 @@ fn describe_done(outcome: &Outcome) -> String {
     );
     if outcome.report.as_ref().is_some_and(|report| report.may_lack_writes) {
         text += &format!("\nAt its start, the node writes a new operator's token to {OPERATOR_TOKEN_FILE}.");
+        text += &format!("\n{REPORT_AGAIN}");
     }
     if outcome.paused {
         text += &format!("\n{PAUSED}");
@@ -280,22 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn the_report_names_what_may_be_lost_and_what_is_held_back() {
+    fn the_report_names_what_may_be_lost() {
         let surviving = |best: Option<u64>, more_on: &[u64]| SurvivingReplicas {
             replicas: best.map(|node| (node, 4_711)).into_iter().chain([(2, 17)]).collect(),
             old_copies: [2].into(),
             best,
             more_on: more_on.iter().copied().collect(),
         };
-        let shard = |shard, surviving, held_back_micros| ShardReport {
-            shard,
-            surviving,
-            was_behind: false,
-            campaigns: 2,
-            held_back_micros,
-        };
-        let held =
-            |i: u64| CampaignReport { campaign: format!("c{i}"), micros: i * 10_000, until_ms: 1_767_225_600_000 };
+        let shard = |shard, surviving| ShardReport { shard, surviving, campaigns: 2 };
         let report = Report {
             cluster_id: "00".into(),
             node_id: 3,
@@ -303,8 +265,7 @@ mod tests {
             latest_ms: 1_767_225_500_000,
             may_lack_writes: true,
             directory: surviving(Some(3), &[]),
-            shards: vec![shard(0, surviving(Some(3), &[1, 2]), 780_000), shard(1, surviving(None, &[]), 0)],
-            held_back: (1..=12).map(held).collect(),
+            shards: vec![shard(0, surviving(Some(3), &[1, 2])), shard(1, surviving(None, &[]))],
             forks: Vec::new(),
         };
         let text = describe(&report);
@@ -314,13 +275,9 @@ mod tests {
             "everything",
             "removed nodes 1, 2",
             "all access tokens will be revoked",
-            "held back     0.78 from 12 campaigns",
-            "2026-01-01T00:00:00Z",
-            "c12",
-            "2 more",
+            "latest entry  2025-12-31T23:58:20Z",
         ] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert!(!text.contains("c2 "), "the smallest amounts are not listed: {text}");
     }
 }

@@ -13,7 +13,8 @@ use andante_ui_shared::{
     look::{mb, table},
     output::Output,
     status::{
-        FUNNEL_HEADERS, Reach, catalog, cordoned, directory_duty, funnel, leader, probe, remarks, replicas, with_shards,
+        FUNNEL_HEADERS, Reach, archive, catalog, cordoned, directory_duty, funnel, leader, probe, remarks, replicas,
+        with_shards,
     },
     typed,
 };
@@ -156,9 +157,11 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     costs.add_rows(status.listener_costs.iter().map(andante_ui_shared::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };
     let unspent = andante_ui_shared::status::unspent(status).map(|line| format!("{line}\n")).unwrap_or_default();
+    let backups: String =
+        status.backups.iter().map(|backup| format!("backups in {}: {}\n", backup.target, archive(backup))).collect();
     // Scripts take the verdict of a cluster without problems from the last line.
     let verdict = format!(
-        "{nodes}\n{links}{shards}\n{funnels}{costs}{unspent}{}: {}",
+        "{nodes}\n{links}{shards}\n{funnels}{costs}{unspent}{backups}{}: {}",
         json::name(status.health()),
         status.verdict
     );

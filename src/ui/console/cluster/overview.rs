@@ -29,7 +29,7 @@ use crate::{
 
 const STATUS_COMMAND: &str = "andante cluster status";
 const ACTIVITY_COMMAND: &str = "andante cluster activity";
-const BACKUP_COMMAND: &str = "andante backup run /var/backups/andante --every 6h";
+const BACKUP_COMMAND: &str = "andante backup run /var/backups/andante";
 const FEED_COMMAND: &str = "andante feed run /var/lib/andante-feed";
 
 /// The JSON of `andante cluster status`, with that of `andante cluster activity` under `activity` and that of
@@ -158,6 +158,7 @@ struct BackupRow<'a> {
     backup: &'a BackupStatus,
     state: Badge,
     latest: String,
+    archive: String,
     every: String,
 }
 
@@ -172,7 +173,13 @@ impl<'a> BackupRow<'a> {
             0 => "none".to_owned(),
             at_ms => format!("{} ({} ago)", text::time(at_ms, ""), time::roughly(now_ms.saturating_sub(at_ms))),
         };
-        Self { backup, state, latest, every: time::length(backup.every_ms) }
+        Self {
+            backup,
+            state,
+            latest,
+            archive: andante_ui_shared::status::archive(backup),
+            every: time::length(backup.every_ms),
+        }
     }
 }
 

@@ -13,11 +13,11 @@ impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
         let exit = match error {
             BackupError::Call(error) => return error.into(),
-            BackupError::Occupied { .. } | BackupError::CannotPause(_) => REFUSED,
+            BackupError::Occupied { .. } | BackupError::CannotPause(_) | BackupError::Newer(_) => REFUSED,
             BackupError::Offline(error) => return error.into(),
             BackupError::Missing(_) => NOT_FOUND,
-            BackupError::Broken { .. } => UNAVAILABLE,
-            BackupError::Damaged(_) | BackupError::Several { .. } | BackupError::Io { .. } => FAILED,
+            BackupError::Broken { .. } | BackupError::Replaced => UNAVAILABLE,
+            BackupError::Damaged(_) | BackupError::Io { .. } => FAILED,
         };
         Failure::new(exit, error.to_string())
     }
@@ -42,7 +42,7 @@ impl From<TargetError> for Failure {
             TargetError::Store(error) => return error.into(),
             TargetError::NoSuchBackup(_) | TargetError::NoSchedule { .. } => NOT_FOUND,
             TargetError::Busy(_) => REFUSED,
-            TargetError::Differs(_) | TargetError::Gone(_) => FAILED,
+            TargetError::Differs(_) | TargetError::Gone(_) | TargetError::Archive(_) => FAILED,
         };
         Failure::new(exit, error.to_string())
     }
@@ -95,7 +95,6 @@ impl From<RecoverError> for Failure {
         match error {
             RecoverError::Offline(error) => error.into(),
             RecoverError::NotNeeded(_) | RecoverError::Forked(_) => Failure::new(REFUSED, error.to_string()),
-            RecoverError::Shard { .. } => Failure::new(FAILED, error.to_string()),
         }
     }
 }

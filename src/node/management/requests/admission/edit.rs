@@ -107,7 +107,7 @@ impl Admission<'_> {
 
     fn judge(&self, current: Option<&Campaign>, new: Spec, tracks: &Tracks, now_ms: u64) -> Result<Verdict, ApiError> {
         let old = current.and_then(|campaign| campaign.spec.as_ref());
-        let has_run = current.is_some_and(|campaign| campaign.next_allowance > 1);
+        let has_run = current.is_some_and(Campaign::has_had_tokens);
         let warnings = review::check(old, &new, has_run, now_ms).map_err(ApiError::Invalid)?;
         check_owner("spec.owner", &new.owner, self.caller)?;
         let block = new.tracks.iter().find_map(|track| self.management.blocked.get(&new.owner, track));

@@ -44,7 +44,7 @@ pub async fn summary(management: &Management, caller: &Caller, selection: &Selec
             tracks.filter(|track| why_stopped(management, owner, carrier, track).is_some()).count() as u64;
     }
     let stopped = match (management.blocked.is_suspended(owner), has_cost_limit(management)) {
-        _ if management.blocked.is_paused() => crate::reports::explanation::CLUSTER_PAUSED,
+        _ if let Some(paused) = management.blocked.why_paused(owner) => paused.reason(),
         (true, _) => "the owner is suspended",
         (false, false) => NO_LIMIT,
         (false, true) => "",

@@ -33,8 +33,7 @@ pub(in crate::requests) async fn of_former_owner(
     deadline: Instant,
 ) -> Option<String> {
     let name = &before.spec.as_ref()?.owner;
-    let has_had_tokens = before.next_allowance > 1;
-    if *name == new.owner || !has_had_tokens {
+    if *name == new.owner || !before.has_had_tokens() {
         return None;
     }
     let record = record(management, name);
