@@ -1,5 +1,5 @@
-# Makes a backup every hour. Set the target, and give the service account access to the bucket, as described in
-# src/docs/operate/kubernetes.md. Then add this file to the resources in kustomization.yaml.
+# Makes a backup every hour, and archives the logs in between. Set the target, and give the service account access to the bucket,
+# as described in src/docs/operate/kubernetes.md. Then add this file to the resources in kustomization.yaml.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -15,7 +15,7 @@ metadata:
   namespace: andante
   labels: { app.kubernetes.io/name: andante-backup }
 spec:
-  # The cluster lets only one scheduler work at a time. A new pod takes over within five minutes.
+  # The cluster lets only one scheduler work at a time. A new pod takes over at once, or two minutes after a crash.
   replicas: 1
   strategy: { type: Recreate }
   selector:
@@ -45,7 +45,7 @@ spec:
             - secretRef: { name: andante-backup, optional: true }
           resources:
             requests: { cpu: 100m, memory: 128Mi }
-            limits: { memory: 512Mi }
+            limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -1,4 +1,4 @@
-# Restores the newest backup from a bucket into a new cluster. Follow src/docs/operate/kubernetes.md, and
+# Restores the newest state from a bucket into a new cluster. Follow src/docs/operate/kubernetes.md, and
 # never add this file to kustomization.yaml.
 apiVersion: v1
 kind: Pod
@@ -18,27 +18,15 @@ spec:
     runAsGroup: 65532
     fsGroup: 65532
     seccompProfile: { type: RuntimeDefault }
-  initContainers:
-    - name: fetch
-      image: andante
-      args: [backup, fetch, "s3://music/andante", /staging/backup]
-      envFrom:
-        - secretRef: { name: andante-backup, optional: true }
-      resources:
-        requests: { cpu: 100m, memory: 128Mi }
-        limits: { memory: 512Mi }
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities: { drop: [ALL] }
-      volumeMounts:
-        - { name: staging, mountPath: /staging }
   containers:
     - name: restore
       image: andante
       # The cluster stays paused until you run `andante cluster resume`.
-      args: [backup, restore, /staging/backup]
+      args: [backup, restore, "s3://music/andante"]
+      envFrom:
+        - secretRef: { name: andante-backup, optional: true }
       env:
+        - { name: TMPDIR, value: /staging }
         - { name: ANDANTE_ADDR, value: "andante.andante.svc:7400" }
         - { name: ANDANTE_CA, value: /run/andante/ca.pem }
         - { name: ANDANTE_TOKEN_FILE, value: /run/andante/operator-token }
@@ -53,7 +41,7 @@ spec:
         - { name: staging, mountPath: /staging }
         - { name: secrets, mountPath: /run/andante, readOnly: true }
   volumes:
-    # This needs room for one backup.
+    # This needs room for the backup twice, and for its archive.
     - name: staging
       emptyDir: { sizeLimit: 10Gi }
     - name: secrets

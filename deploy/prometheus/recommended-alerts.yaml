@@ -92,7 +92,7 @@ groups:
           max by (job, kind) (
             last_over_time(andante_status_findings{kind=~"funnel_doubtful|callers_refused|token_expires|service_impaired|work_fails|feed_lags"}[3m])
             or last_over_time(andante_status_findings{kind=~"limit_near|connections_full|cap_memory_full|disk_fills|backup_overdue"}[3m])
-            or last_over_time(andante_status_findings{kind=~"month_overdue|clock_unconfirmed|certificate_expires"}[3m])
+            or last_over_time(andante_status_findings{kind=~"month_overdue|clock_unconfirmed|certificate_expires|no_backups|archive_lags"}[3m])
             or label_replace(
               sum by (job) (rate(andante_ingest_rows_total{result=~"bad|refused|too_late|unknown"}[1h]))
                 / sum by (job) (rate(andante_ingest_rows_total{result!~"no_token|ignored"}[1h])) > 0.02
