@@ -5,7 +5,7 @@ use andante_base::settings::Settings;
 use crate::{
     dice::Dice,
     faults::{self, Fault, Shape},
-    plan::{Accounting, Injection, Load, Plan, UPGRADE, Upgrade},
+    plan::{Accounting, DISASTER, Disaster, Injection, Load, Plan, UPGRADE, Upgrade},
 };
 
 /// Kinds of faults in one plan: a few at a time find more than all at once.
@@ -30,6 +30,15 @@ const VISITS: u64 = 3;
 const OF_ACCOUNTING: &[&str] = &["crash", "partition", "one-way-partition", "power-loss", "sync-error", "slow-disk"];
 /// Time before a mistake or a lasting fault in which no other fault is left: the cluster has recovered by then.
 const CALM_MS: u64 = 12_000;
+/// Of the plans that end with nothing else, one in this many ends with a disaster.
+const DISASTER_ONE_IN: u64 = 2;
+/// After this time without a fault, a restore may lack only its ten seconds.
+const CALM_BEFORE_DISASTER_MS: u64 = 16_000;
+/// Many plans with a disaster keep a log of this length. With a short one, the backup service often misses entries, so it makes
+/// one backup after the other and little is replayed.
+const LONG_LOG_ENTRIES: u64 = 2_000;
+/// The outages that are skipped before a restore. Within the longer ones, allowances expire and flights end.
+const OUTAGES_MS: &[u64] = &[0, 0, 0, 90_000, 6 * 3_600_000];
 /// Faults by which the latest data of nodes is lost.
 const LOSE_DISKS: &[&str] = &["disk-lost", "old-copy", "lost-volume", "majority-lost"];
 /// Faults that a plan with a mistake does not have: no further disk may be lost, and the operator has to know the time.
@@ -102,6 +111,7 @@ impl Plan {
             plan.schedule.push(last(fault, shape, plan.faults_ms));
         } else {
             plan.accounting = accounting(&plan);
+            add_disaster(&mut plan);
         }
         let knows_the_month = !plan.has_wrong_clocks() && !plan.may_lose_data();
         plan.load.opt_ins = knows_the_month && Dice::new(seed, "selections").one_in(4);
@@ -110,6 +120,9 @@ impl Plan {
 
     /// A short plan of a seed with only one fault, usually a mistake. Returns `None` if there is no such fault.
     pub fn with_only(seed: u64, name: &str) -> Option<Self> {
+        if name == DISASTER {
+            return Some(Self::with_disaster(seed));
+        }
         let fault = faults::by_name(name)?;
         let mut plan = Self::draw(seed);
         let dice = Dice::new(seed, "mistake");
@@ -117,6 +130,7 @@ impl Plan {
         plan.load =
             Load { hold_ms, operations: false, forgets_nodes: false, restores: false, opt_ins: false, ..plan.load };
         plan.accounting = Accounting::default();
+        plan.disaster = None;
         plan.upgrade = (name == UPGRADE).then_some(Upgrade::Rolling);
         plan.serve_only |= name == faults::OF_SERVE_ONLY.name();
         // The largest cluster that can have each of them, and the one of two nodes.
@@ -130,6 +144,64 @@ impl Plan {
         plan.faults_ms = CALM_MS + shape.for_ms;
         plan.schedule = vec![last(fault, shape, plan.faults_ms)];
         Some(plan)
+    }
+
+    /// A short plan of a seed with a light load and a disaster. In some of them, one other fault comes before the loss.
+    fn with_disaster(seed: u64) -> Self {
+        let mut plan = Self::with_only(seed, "crash").expect("a cluster of three nodes can have a crash");
+        let dice = Dice::new(seed, "short disaster");
+        plan.nodes = *dice.pick(&[3, 4]);
+        plan.faults_ms = dice.within(16_000..=45_000);
+        plan.settings.close_grace_ms = 5_000;
+        plan.settings.snapshot_every_entries = *dice.pick(&[100, 400, LONG_LOG_ENTRIES, LONG_LOG_ENTRIES]);
+        plan.load.clients = 2;
+        plan.load.campaigns = plan.load.campaigns.min(8);
+        plan.load.pause_ms = 200;
+        plan.load.returning_pause_ms = 0;
+        plan.load.catches_up = false;
+        plan.skews_ms = vec![0; (plan.nodes + plan.load.clients) as usize];
+        plan.schedule.clear();
+        if dice.one_in(3) {
+            let name = dice.pick(&["crash", "partition", "power-loss"]);
+            let fault = faults::by_name(name).expect("the fault exists");
+            let drawn = fault.draw(&plan, &dice).filter(|shape| shape.for_ms < plan.faults_ms);
+            if let Some(Shape { for_ms, on, amount }) = drawn {
+                let at_ms = dice.within(0..=plan.faults_ms - for_ms);
+                plan.schedule.push(Injection { fault: fault.name().to_owned(), at_ms, for_ms, on, amount });
+            }
+        }
+        plan.disaster = Some(disaster(&plan, &dice));
+        plan
+    }
+}
+
+/// Some plans end with a disaster. The archive needs the newest feature level, and the ledger must know the time and all plays.
+fn add_disaster(plan: &mut Plan) {
+    let dice = Dice::new(plan.seed, "disaster");
+    if plan.beyond || plan.upgrade.is_some() || plan.accounting.visits > 0 || !dice.one_in(DISASTER_ONE_IN) {
+        return;
+    }
+    plan.schedule.retain(|injection| !injection.fault.starts_with("clock-"));
+    plan.load.restores = false;
+    if dice.one_in(2) {
+        plan.settings.snapshot_every_entries = LONG_LOG_ENTRIES;
+    }
+    if dice.one_in(2) {
+        plan.faults_ms += CALM_BEFORE_DISASTER_MS;
+    }
+    plan.disaster = Some(disaster(plan, &dice));
+}
+
+fn disaster(plan: &Plan, dice: &Dice) -> Disaster {
+    Disaster {
+        shards: if dice.one_in(3) { plan.shards } else { *dice.pick(&[1, 2, 3, 5]) },
+        outage_ms: *dice.pick(OUTAGES_MS),
+        service_dead_ms: if dice.one_in(4) { dice.within(1..=plan.faults_ms / 2) } else { 0 },
+        service_hangs_ms: if dice.one_in(4) { dice.within(1..=plan.faults_ms) } else { 0 },
+        tears_file: dice.one_in(3),
+        read_spread_ms: *dice.pick(&[0, 600]),
+        rearranges: plan.nodes > 3 && !plan.load.operations,
+        resumes_first: dice.one_in(3),
     }
 }
 
@@ -365,6 +437,7 @@ mod tests {
         assert!((70..80).contains(&percent(lacks_replicas)));
         assert!((17..23).contains(&percent(|plan| plan.upgrade.is_some())));
         assert!((15..25).contains(&percent(|plan| plan.accounting.visits > 0)));
+        assert!((7..20).contains(&percent(|plan| plan.disaster.is_some())));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The whole cluster in a deterministic simulation: one process per seed plays real nodes and clients over a simulated
 //! network, clocks and disks, under faults, and holds them to their promises at every step.
 //!
-//! Imports run one way: [`plan`], [`events`], [`witness`], [`world`], [`workloads`], then [`faults`] and [`oracles`], and
+//! Imports run one way: [`plan`], [`events`], [`ledger`], [`witness`], [`world`], [`workloads`], then [`faults`] and [`oracles`], and
 //! last [`simulation`].
 //!
 //! [`real`] plays the real program instead, on a network with real faults.
@@ -16,6 +16,7 @@ mod draw;
 pub mod driver;
 pub mod events;
 pub mod faults;
+pub mod ledger;
 pub mod linearizability;
 pub mod logs;
 pub mod markers;

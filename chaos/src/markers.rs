@@ -134,7 +134,26 @@ pub const ALL: &[(&str, &str)] = &[
     ("play-in-closed-month", "a play without money was reported after its month's statement was final"),
     ("new-owner-raised-budget", "a campaign's new owner raised the budget while the former one had a silent token"),
     ("accounts-restored", "the accountant restored a backup and repeated a lost payment"),
+    ("accounts-restored-with-tokens", "the accountant restored snapshots, and the lost cluster's late plays billed"),
     ("accounts-recovered", "the accountant forced a recovery and repeated a lost payment"),
+    ("cluster-lost-and-restored", "the whole cluster was lost, and was restored from its archive"),
+    ("restore-lacked-only-seconds", "a restore was allowed to lack only the last ten seconds before the loss"),
+    ("restored-after-service-died", "the backup service had died before the cluster was lost"),
+    ("archive-begun-again", "the backup service had missed entries, and began a new archive and a new backup"),
+    ("torn-file-ignored", "the last file of the archive was cut off, and the restore did without it"),
+    ("shard-moved-while-archiving", "a replica moved to another node in the time that a restore brought back"),
+    ("leader-changed-while-archiving", "a shard got another leader in the time that a restore brought back"),
+    ("restored-into-more-shards", "the new cluster had more shards than the lost one"),
+    ("restored-into-fewer-shards", "the new cluster had fewer shards than the lost one"),
+    ("end-restored", "a campaign that was ended before the lost seconds stayed ended in a restore"),
+    ("block-restored", "a track that was blocked before the lost seconds stayed blocked in a restore"),
+    ("suspension-restored", "an owner that was suspended before the lost seconds stayed suspended in a restore"),
+    ("uncovered-owner-stayed-paused", "a restore had a booking without its payment, and the campaign waited for it"),
+    ("play-log-reported-after-recovery", "the play log was reported again after one node had gone on alone"),
+    ("lost-play-billed-again", "a billing from the lost seconds came back when its play was reported again"),
+    ("unreported-play-billed-after-loss", "a lost cluster's placement billed for the first time in its successor"),
+    ("late-play-billed-after-loss", "a lost cluster's placement billed in its late window in the successor"),
+    ("lost-allowance-named", "a play was refused and named as lost, because its allowance was from the lost seconds"),
 ];
 
 /// Situations that are counted when they come up; no sweep needs to meet them.
@@ -146,6 +165,8 @@ pub const OTHERS: &[(&str, &str)] = &[
     ),
     ("transfer-to-unfit-node-skipped", "a step ended with a note, because its new leader was unfit"),
     ("opt-in-change-overtaken", "a write of carriers was refused because a later change had begun"),
+    ("play-of-lost-campaign", "a play was refused, because its campaign was from the lost seconds"),
+    ("lost-late-play-refused", "a late play from the lost seconds found its window over or no money free"),
     ("history-not-decided", "the check of a campaign's history ran out of steps"),
 ];
 

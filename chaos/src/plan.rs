@@ -13,6 +13,8 @@ use crate::dice::Dice;
 pub const ZONE_OUTAGE: &str = "zone-outage";
 /// The name of the fault that gives a node another program.
 pub const UPGRADE: &str = "upgrade";
+/// The name for which `--fault` draws a short plan with a disaster.
+pub const DISASTER: &str = "disaster";
 /// The number of zones in a run that has any.
 pub const ZONES: u32 = 3;
 
@@ -56,6 +58,9 @@ pub struct Plan {
     /// The accountant's months, which follow the audit.
     #[serde(default)]
     pub accounting: Accounting,
+    /// If this is set, the whole cluster is lost at the end of `faults_ms`, and is restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disaster: Option<Disaster>,
     /// The marked situations that the plan is built to produce. A sweep fails if the run misses one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub expects: Vec<String>,
@@ -69,6 +74,28 @@ pub enum Upgrade {
     Rolling,
     /// It rises when the operator finalizes the upgrade. Until then, nodes can go back.
     Held,
+}
+
+/// The loss of the whole cluster, and its circumstances.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Disaster {
+    /// The shards of the new cluster, 1 to 64.
+    pub shards: u32,
+    /// The time that is skipped before the new cluster forms, in milliseconds.
+    pub outage_ms: u64,
+    /// How long before the loss the backup service dies, in milliseconds. With 0, it lives until the loss.
+    pub service_dead_ms: u64,
+    /// How long before the loss the service hangs for a while, in milliseconds. It may then miss entries. With 0, it does not.
+    pub service_hangs_ms: u64,
+    /// Whether the archive's last file is cut off.
+    pub tears_file: bool,
+    /// The service reads the last shard this many milliseconds after the first one.
+    pub read_spread_ms: u64,
+    /// Whether the operator moves a shard and its leadership. That needs more than three nodes.
+    pub rearranges: bool,
+    /// Whether the operator resumes the cluster before the play log is reported again.
+    pub resumes_first: bool,
 }
 
 /// The work of the accountant.
@@ -186,7 +213,7 @@ impl Plan {
 
     /// Whether acknowledged changes may be lost.
     pub fn may_lose_data(&self) -> bool {
-        self.beyond || self.has("majority-lost")
+        self.beyond || self.has("majority-lost") || self.disaster.is_some()
     }
 
     /// The number of hosts at the start: the nodes, the clients and the serve-only node.

@@ -31,6 +31,13 @@ pub fn plan(plan: &Plan) -> anyhow::Result<()> {
     for name in &plan.accounting.faults {
         fault(name).context("accounting.faults")?;
     }
+    if let Some(disaster) = plan.disaster {
+        within("disaster.shards", disaster.shards, 1..=64)?;
+        ensure!(!plan.has_wrong_clocks(), "a plan with a disaster must not have a fault of the clocks");
+        ensure!(!plan.has("majority-lost"), "a plan with a disaster must not have majority-lost");
+        ensure!(plan.upgrade.is_none(), "a plan with a disaster must not have an upgrade");
+        ensure!(!plan.load.restores, "a plan with a disaster must not have load.restores");
+    }
     for name in &plan.expects {
         let is_known = markers::ALL.iter().chain(markers::OTHERS).any(|(known, _)| known == name);
         ensure!(is_known, "expects: there is no situation named {name}; --situations lists them");
@@ -84,6 +91,8 @@ mod tests {
     fn every_drawn_plan_is_valid() {
         for seed in 0..500 {
             plan(&Plan::draw(seed)).unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
+            let short = Plan::with_only(seed, crate::plan::DISASTER).expect("a plan");
+            plan(&short).unwrap_or_else(|error| panic!("the disaster of seed {seed}: {error:#}"));
         }
     }
 
@@ -103,6 +112,7 @@ mod tests {
         refuses(|plan| plan.schedule[0].fault = "crsh".into(), "no fault named crsh");
         refuses(|plan| plan.load.proposals = 50.0, "load: proposals must be from 0 to 1");
         refuses(|plan| plan.load.hold_ms = 10, "load: hold_ms must be from 10000");
+        refuses(|plan| plan.disaster = Some(Default::default()), "disaster.shards must be from 1 to 64");
         refuses(|plan| plan.latency_ms = (5, 1), "latency_ms must begin with the shorter time");
         refuses(|plan| plan.expects = vec!["standby-off".into()], "no situation named standby-off");
     }

@@ -27,6 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     clock::true_elapsed,
     events::{Appended, Applied, ClientEvent, Copied, Event, Measured, NodeEvent, Stored, Write},
+    ledger::Ledger,
     markers::Markers,
     report::Violation,
     trace::Trace,
@@ -48,6 +49,8 @@ pub struct Witness {
     pub trace: Arc<Trace>,
     /// Situations that came up.
     pub markers: Arc<Markers>,
+    /// What clients were told about their plays.
+    pub ledger: Arc<Mutex<Ledger>>,
     judge: Judge,
     /// The highest index that any node has applied, by shard.
     applied: Mutex<BTreeMap<ShardId, u64>>,
@@ -63,11 +66,16 @@ pub struct Witness {
 
 impl Witness {
     /// A witness that shows every event to `judge`.
-    pub fn new(markers: Arc<Markers>, judge: impl Fn(Event<'_>) -> Verdict + Send + Sync + 'static) -> Arc<Self> {
+    pub fn new(
+        markers: Arc<Markers>,
+        ledger: Arc<Mutex<Ledger>>,
+        judge: impl Fn(Event<'_>) -> Verdict + Send + Sync + 'static,
+    ) -> Arc<Self> {
         Arc::new(Self {
             trace: Arc::default(),
             judge: Box::new(judge),
             markers,
+            ledger,
             applied: Mutex::default(),
             violation: Mutex::default(),
             timeline: Mutex::default(),

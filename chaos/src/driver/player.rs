@@ -45,6 +45,8 @@ pub(super) struct Player {
 pub(super) enum Source {
     /// The plan of a seed.
     Seed(u64),
+    /// The short plan of a seed that has only this fault.
+    Short(String, u64),
     /// A plan in a file.
     Plan(PathBuf),
     /// A plan in a file, with another seed than its own.
@@ -57,6 +59,7 @@ impl Source {
         let stem = |plan: &Path| plan.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         match self {
             Self::Seed(seed) => format!("seed-{seed}"),
+            Self::Short(fault, seed) => format!("{fault}-seed-{seed}"),
             Self::Plan(plan) => format!("plan-{}", stem(plan)),
             Self::Reseeded(plan, seed) => format!("plan-{}-seed-{seed}", stem(plan)),
         }
@@ -67,6 +70,7 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Seed(seed) => write!(f, "{seed}"),
+            Self::Short(fault, seed) => write!(f, "{seed} with only {fault}"),
             Self::Plan(plan) => write!(f, "{}", plan.display()),
             Self::Reseeded(plan, seed) => write!(f, "{} with seed {seed}", plan.display()),
         }
@@ -142,6 +146,9 @@ impl Player {
     pub(super) async fn play(&self, run: &Run) -> Result<Played, RunError> {
         let mut args: Vec<OsString> = match &run.source {
             Source::Seed(seed) => vec!["--seed".into(), seed.to_string().into()],
+            Source::Short(fault, seed) => {
+                vec!["--fault".into(), fault.into(), "--seed".into(), seed.to_string().into()]
+            }
             Source::Plan(plan) => vec!["--plan".into(), plan.into()],
             Source::Reseeded(plan, seed) => {
                 vec!["--plan".into(), plan.into(), "--seed".into(), seed.to_string().into()]

@@ -14,6 +14,9 @@ pub(super) struct Args {
     /// Play the plan in this file with each of the seeds, instead of the plans that the seeds draw.
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
+    /// Play short plans that have only this fault or mistake, or a `disaster`.
+    #[arg(long, value_name = "NAME", conflicts_with = "plan")]
+    fault: Option<String>,
     /// Start no more seeds after this many minutes.
     #[arg(long, value_name = "M", value_parser = args::minutes)]
     minutes: Option<Duration>,
@@ -44,7 +47,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<u8> {
     let player = args.common.player()?;
     let output = args.common.output();
     let mut sweep = Sweep::new(player, output, args.out, args.mutant, !args.keep_going);
-    let source = |seed| args.plan.clone().map_or(Source::Seed(seed), |plan| Source::Reseeded(plan, seed));
+    let source = |seed| match (&args.plan, &args.fault) {
+        (Some(plan), _) => Source::Reseeded(plan.clone(), seed),
+        (None, Some(fault)) => Source::Short(fault.clone(), seed),
+        (None, None) => Source::Seed(seed),
+    };
     let played = sweep.play(seeds.iter().map(source), seeds.count(), args.minutes).await?;
     let described =
         if seeds.count() == Some(played) { seeds.to_string() } else { format!("{seeds}, {played} of them played") };

@@ -45,7 +45,11 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
         lines.push(format!("no effect  {}", Vec::from_iter(idle).join(", ")));
     }
     lines.push("money      no budget was exceeded, and no token was issued twice".into());
-    if plan.may_lose_data() {
+    if plan.disaster.is_some() {
+        lines.push(
+            "disaster   the cluster was lost and restored, and only plays of the lost seconds are missing".into(),
+        );
+    } else if plan.may_lose_data() {
         lines
             .push("disks      the plan may destroy more than the cluster survives, so only some promises apply".into());
     } else {

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use andante_api::v1;
 use andante_campaign::{
     backup::{self, LedgersDigest},
-    book::CampaignState,
+    book::{CampaignState, EntryForm},
 };
 use andante_cluster::ShardId;
 
@@ -71,7 +71,8 @@ impl Backups {
         }
         let mut here = Held::default();
         for campaign in campaigns {
-            let campaign = backup::decode(campaign).and_then(|campaign| CampaignState::from_backup(&campaign));
+            let campaign = backup::decode(campaign)
+                .and_then(|campaign| CampaignState::from_backup(&campaign, EntryForm::WithoutTokens));
             here = here.add(&campaign.map_err(|why| format!("the backup of {shard} can't be restored: {why}"))?);
         }
         let held = self.held.get(&shard).and_then(|held| held.range(..=index).next_back());

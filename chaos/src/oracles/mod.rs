@@ -50,9 +50,10 @@ use parking_lot::Mutex;
 pub use self::endings::watch_panics;
 use crate::{
     events::{Applied, ClientEvent, Event, Measured, NodeEvent, Stored},
+    ledger::Ledger,
     markers::Markers,
     plan::Plan,
-    witness::Verdict,
+    witness::{Verdict, Witness},
     world::World,
 };
 
@@ -134,8 +135,8 @@ pub struct Oracles(Mutex<Vec<Box<dyn Oracle>>>);
 
 impl Oracles {
     /// All oracles, for a plan.
-    pub fn new(plan: &Plan, markers: &Arc<Markers>) -> Self {
-        Self(Mutex::new(all(plan, markers)))
+    pub fn new(plan: &Plan, markers: &Arc<Markers>, ledger: &Arc<Mutex<Ledger>>) -> Self {
+        Self(Mutex::new(all(plan, markers, ledger)))
     }
 
     /// Keeps only the oracles that need neither the clients' calls nor a steady time.
@@ -145,9 +146,15 @@ impl Oracles {
     }
 
     /// Forgets everything about the former cluster, after the accountant has lost it.
-    pub fn begin_new_cluster(&self, plan: &Plan, markers: &Arc<Markers>) {
-        *self.0.lock() = all(plan, markers);
+    pub fn begin_new_cluster(&self, plan: &Plan, witness: &Witness) {
+        *self.0.lock() = all(plan, &witness.markers, &witness.ledger);
         self.begin_accounting();
+    }
+
+    /// Does the same after a disaster, but the ledger goes on judging what clients are told.
+    pub fn outlive_cluster(&self, plan: &Plan, witness: &Witness) {
+        self.begin_new_cluster(plan, witness);
+        self.0.lock().push(Box::new(told::Told::new(plan, witness.ledger.clone())));
     }
 
     /// Shows an event to each oracle.
@@ -184,7 +191,7 @@ impl Oracles {
     }
 }
 
-fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
+fn all(plan: &Plan, markers: &Arc<Markers>, ledger: &Arc<Mutex<Ledger>>) -> Vec<Box<dyn Oracle>> {
     vec![
         Box::new(overspend::Overspend),
         Box::new(days::Days::new(markers.clone())),
@@ -198,7 +205,7 @@ fn all(plan: &Plan, markers: &Arc<Markers>) -> Vec<Box<dyn Oracle>> {
         Box::new(feed::Feed::new(plan, markers.clone())),
         Box::new(slates::Slates::new(plan, markers.clone())),
         Box::new(upgrades::Upgrades::new(plan, markers.clone())),
-        Box::new(told::Told::default()),
+        Box::new(told::Told::new(plan, ledger.clone())),
         Box::new(replies::Replies::new(plan, markers.clone())),
         Box::new(placements::Placements::new(plan)),
         Box::new(holders::Holders::new(plan, markers.clone())),

@@ -8,7 +8,7 @@ use std::{
 
 use andante_campaign::{
     backup::LedgersDigest,
-    book::Effect,
+    book::{Effect, EntryForm},
     proto::{command::Kind as Command, restore::Step},
 };
 use andante_cluster::ShardId;
@@ -88,8 +88,8 @@ impl Oracle for Restores {
                 self.finished.insert(shard);
             }
             Some(Step::Begin(_) | Step::Campaigns(_)) if !self.finished.contains(&shard) => {
-                let digests =
-                    book.campaigns().map(|campaign| LedgersDigest::of(&book.backup_of(campaign).encode_to_vec()));
+                let entries = book.campaigns().map(|campaign| book.backup_of(campaign, EntryForm::WithoutTokens));
+                let digests = entries.map(|entry| LedgersDigest::of(&entry.encode_to_vec()));
                 self.held.insert(shard, (book.len() as u64, digests.sum()));
                 let open = book.campaigns().flat_map(|campaign| {
                     campaign.open.keys().map(|number| (campaign.key, campaign.incarnation, *number))

@@ -82,7 +82,7 @@ impl Run {
             }
             Order::FormNewCluster => {
                 self.world.lose_cluster();
-                self.oracles.begin_new_cluster(&self.world.plan, &self.world.witness.markers);
+                self.oracles.begin_new_cluster(&self.world.plan, &self.world.witness);
                 self.come_to_rest();
             }
         }

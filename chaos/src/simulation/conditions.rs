@@ -37,6 +37,11 @@ pub(super) fn is_feed_read(world: &World) -> bool {
     world.plan.load.feed_limit_bytes == 0 || done(world, "feed") == feed::READERS.len() as u64
 }
 
+/// Whether the books were compared with the play log, if the cluster has lost writes.
+pub(super) fn is_play_log_audited(world: &World) -> bool {
+    !world.is_majority_lost() || done(world, "play log") == 1
+}
+
 /// Whether every node runs and is ready, and every shard has one leader. If not, what is missing.
 pub(super) fn recovered(world: &World) -> Result<(), String> {
     let mut leaders: BTreeMap<ShardId, usize> = BTreeMap::new();
@@ -50,7 +55,7 @@ pub(super) fn recovered(world: &World) -> Result<(), String> {
         *leaders.entry(shard.id).or_default() += usize::from(shard.role() == Role::Leading);
     }
     let count = leaders.values().filter(|leaders| **leaders == 1).count();
-    if count == world.plan.shards as usize { Ok(()) } else { Err(format!("leaders by shard: {leaders:?}")) }
+    if count == world.shards() as usize { Ok(()) } else { Err(format!("leaders by shard: {leaders:?}")) }
 }
 
 /// By shard, campaigns with the number of the next allowance of each.
@@ -164,22 +169,27 @@ pub(super) fn is_spread_again(world: &World) -> bool {
 
 /// Whether no money is set aside on any replica. Allowances granted by a clock that was ahead do not count: a node
 /// can't know at its start that its clock is ahead. Such an allowance stays valid until the clocks reach its time,
-/// which may be an hour later. A cluster that has lost its majority holds money back until the flights end.
+/// which may be an hour later. Nor do those from before the loss of a majority, which stay open for a day.
 pub(super) fn nothing_open(world: &World) -> bool {
-    if world.is_majority_lost() {
-        return true;
-    }
     let now_ms = epoch_ms() + world.now_ms();
+    let may_stay = |granted_ms: u64| granted_ms > now_ms || is_before_loss(world, granted_ms);
     let is_returned = |campaign: &CampaignState| {
-        campaign.ledger.open_micros() == 0 || campaign.open.values().all(|allowance| allowance.granted_ms > now_ms)
+        campaign.ledger.open_micros() == 0 || campaign.open.values().all(|allowance| may_stay(allowance.granted_ms))
     };
     world.replicas().iter().all(|(_, shard)| shard.book().campaigns().all(is_returned))
+}
+
+/// Whether an allowance was granted before most nodes were lost. The clock of its leader may have been ahead.
+fn is_before_loss(world: &World, granted_ms: u64) -> bool {
+    let ahead_ms = world.plan.skews_ms.iter().copied().max().unwrap_or(0).max(0).unsigned_abs();
+    world.majority_lost_ms().is_some_and(|lost_ms| granted_ms <= lost_ms + ahead_ms)
 }
 
 /// Whether all that is still open is unused, and was granted after the traffic had ended at this time.
 pub(super) fn only_standbys_open(world: &World, traffic_ms: u64) -> bool {
     let has_only_standbys = |campaign: &CampaignState| {
-        campaign.open.values().all(|open| open.granted_ms > epoch_ms() + traffic_ms && open.outstanding() == open.n)
+        let mut new = campaign.open.values().filter(|open| !is_before_loss(world, open.granted_ms));
+        new.all(|open| open.granted_ms > epoch_ms() + traffic_ms && open.outstanding() == open.n)
     };
     nothing_open(world) || world.replicas().iter().all(|(_, shard)| shard.book().campaigns().all(has_only_standbys))
 }

@@ -2,6 +2,7 @@
 
 mod accounting;
 mod conditions;
+mod disaster;
 
 use std::{
     path::Path,
@@ -11,8 +12,8 @@ use std::{
 use andante_cluster::env::limit_queues;
 
 use self::conditions::{
-    are_in_sync, deliverable, describe_open, done, granted_since, is_feed_read, is_spread_again, no_operations,
-    nothing_open, only_standbys_open, recovered,
+    are_in_sync, deliverable, describe_open, done, granted_since, is_feed_read, is_play_log_audited, is_spread_again,
+    no_operations, nothing_open, only_standbys_open, recovered,
 };
 use crate::{
     clock::begin_before_month_end,
@@ -84,19 +85,21 @@ struct Run {
     oracles: Arc<Oracles>,
     /// Faults that last, by the time they end.
     ends: Vec<(u64, String, End)>,
+    watch: disaster::Watch,
 }
 
 impl Run {
     fn new(plan: &Plan, root: &Path) -> Self {
         let markers = Arc::default();
-        let oracles = Arc::new(Oracles::new(plan, &markers));
+        let ledger = Arc::default();
+        let oracles = Arc::new(Oracles::new(plan, &markers, &ledger));
         let judges = oracles.clone();
-        let witness = Witness::new(markers, move |event| judges.judge(event));
+        let witness = Witness::new(markers, ledger, move |event| judges.judge(event));
         let mut world = World::new(plan, root.to_owned(), witness);
         for client in &world.clients {
             world.sim.client(&*client.name, workloads::run(client.clone()));
         }
-        Self { world, oracles, ends: Vec::new() }
+        Self { world, oracles, ends: Vec::new(), watch: disaster::Watch::default() }
     }
 
     /// Plays all stages, or up to the first broken promise. Returns the time with faults, milliseconds.
@@ -109,10 +112,19 @@ impl Run {
         }) {
             return 0;
         }
+        let disaster = self.world.plan.disaster;
+        let is_prepared = |world: &World| disaster.is_none() || world.desk.disaster.lock().has_backup;
+        if !self.until(SETUP_MS, "the first backup was made", is_prepared) {
+            return 0;
+        }
         let began_ms = self.world.now_ms();
         self.world.enter(Stage::Faults);
         self.play_schedule(began_ms);
         let faults_ms = self.world.now_ms() - began_ms;
+        if let Some(disaster) = disaster {
+            self.suffer(disaster);
+            return faults_ms;
+        }
         self.heal();
         // More was destroyed than the shards can survive: only wrong answers count.
         if self.world.is_beyond() {
@@ -182,6 +194,9 @@ impl Run {
             let now_ms = self.world.now_ms();
             while let Some(injection) = schedule.next_if(|next| began_ms + next.at_ms <= now_ms) {
                 self.inject(injection);
+            }
+            if let Some(disaster) = plan.disaster {
+                self.watch_archive(disaster, began_ms + plan.faults_ms - now_ms);
             }
             self.end_faults(now_ms);
             if !self.step() {
@@ -271,6 +286,7 @@ impl Run {
             && self.until(returned_ms + UNREPORTED_MS, "all money that was set aside had returned", only_standbys)
             && self.until(returned_ms + UNREPORTED_MS + standby_ms, "the standby allowances had ended", nothing_open)
             && self.finish_clients()
+            && self.until(RECOVERED_MS, "the books were compared with the play log", is_play_log_audited)
             && self.until(RECOVERED_MS, "all readers had read the whole feed", is_feed_read)
             && self.until(PROPAGATED_MS, "all replicas of a shard had applied the same index", are_in_sync)
         {

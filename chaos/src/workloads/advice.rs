@@ -46,6 +46,8 @@ pub(super) fn parse(command: &str) -> Option<Advice> {
         ["cluster", "transfer", shard, "--to", node] => operate(OperationKind::Transfer, shard, node),
         // The client that has begun the restore repeats it until it is complete.
         ["backup", "restore", ..] => Some(Advice::Look),
+        // Only a plan with a disaster needs backups, and its service runs from the start.
+        ["backup", "run", _] => Some(Advice::Look),
         ["cluster", "resume"] => Some(Advice::Resume),
         ["cluster", "finalize"] => Some(Advice::Finalize),
         ["cluster", "setup"] => Some(Advice::SetUp),

@@ -8,6 +8,7 @@ pub mod bookings;
 mod call;
 mod caller;
 pub mod campaigns;
+mod disaster;
 mod edits;
 pub mod feed;
 mod forger;
@@ -19,6 +20,7 @@ mod operator;
 mod opt_ins;
 mod orderly;
 mod outcomes;
+mod play_log;
 mod proposals;
 mod reads;
 mod reports;
@@ -41,6 +43,19 @@ use crate::world::client::Client;
 /// # Errors
 /// None: a client reports its failures to the witness.
 pub async fn run(client: Arc<Client>) -> turmoil::Result {
+    let ordinary = async {
+        tokio::select! {
+            biased;
+            () = client.stage.until_disaster() => {}
+            () = Box::pin(work(client.clone())) => {}
+        }
+    };
+    tokio::join!(ordinary, disaster::work(client.clone()), std::future::pending::<()>());
+    Ok(())
+}
+
+/// The workloads that end with their cluster.
+async fn work(client: Arc<Client>) {
     let creators = async {
         setup::prepared(&client).await;
         tokio::join!(
@@ -66,7 +81,6 @@ pub async fn run(client: Arc<Client>) -> turmoil::Result {
         Box::pin(accountant::work(client.clone())),
         backups::back_up(client.clone()),
         feed::read(client.clone()),
-        std::future::pending::<()>(),
+        play_log::report_after_recovery(client.clone()),
     );
-    Ok(())
 }

@@ -37,7 +37,7 @@ pub(super) async fn operate(client: Arc<Client>) {
         let _under_way = client.begin();
         match client.stage.now() {
             Stage::Setup => {}
-            Stage::Accounting => return,
+            Stage::Accounting | Stage::Disaster => return,
             Stage::Faults if client.desk.is_paged.load(Ordering::Relaxed) => resume_paused(&client).await,
             Stage::Faults if client.dice.one_in(3) => change(&client).await,
             Stage::Faults if client.dice.one_in(4) => start_stale_plan(&client).await,

@@ -50,7 +50,10 @@ pub(super) async fn operate(client: &Client) {
 }
 
 /// Begins operations until one has succeeded or none is needed; `false`: there is none to begin, or the time is over.
-async fn succeeds(client: &Client, choose: impl Fn(&v1::GetClusterStatusResponse) -> Option<OperationSpec>) -> bool {
+pub(super) async fn succeeds(
+    client: &Client,
+    choose: impl Fn(&v1::GetClusterStatusResponse) -> Option<OperationSpec>,
+) -> bool {
     while client.stage.now() < Stage::Quiet {
         client.pause(POLL_EVERY_MS).await;
         let status = v1::GetClusterStatusRequest::default();

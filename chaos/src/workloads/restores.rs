@@ -6,7 +6,7 @@ use std::time::Duration;
 use andante_api::v1;
 use andante_campaign::{
     backup::LedgersDigest,
-    book::Book,
+    book::{Book, EntryForm},
     day::DAY_MS,
     proto::{self, command::Kind},
     token::campaign_key,
@@ -151,5 +151,5 @@ fn campaign(client: &Client, number: u32) -> Vec<u8> {
         let outcomes = (0..billed).map(|sequence| proto::Outcome { sequence, ..stream }).collect();
         apply(Kind::Settle(proto::Settle { outcomes, archives: true, by_period: true, ..Default::default() }));
     }
-    book.back_up().campaigns().next().expect("was created").encode_to_vec()
+    book.back_up().campaigns(EntryForm::WithoutTokens).next().expect("was created").encode_to_vec()
 }

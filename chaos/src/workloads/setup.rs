@@ -24,6 +24,11 @@ pub(super) async fn prepared(client: &Client) {
         }
         client.stage.finish_set_up();
     }
+    wait_until_prepared(client).await;
+}
+
+/// Does the same, but leaves the work to another task.
+pub(super) async fn wait_until_prepared(client: &Client) {
     while !client.stage.is_set_up() {
         client.pause(POLL_EVERY_MS).await;
     }

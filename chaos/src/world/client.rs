@@ -13,6 +13,7 @@ use andante_cluster::env::Network as _;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use prost::Message as _;
+use tokio::sync::Notify;
 use tonic::{
     Status,
     transport::{Channel, Endpoint},
@@ -35,7 +36,7 @@ use crate::{
 const POLL_EVERY_MS: u64 = 200;
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Longer than any run, and short enough that budgets are spent at a good pace.
-const FLIGHT_MS: u64 = 600_000;
+pub const FLIGHT_MS: u64 = 600_000;
 
 /// A stage of a run. Clients choose their work by it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +56,8 @@ pub enum Stage {
     Finished = 5,
     /// The audit is over, and only the accountant works.
     Accounting = 6,
+    /// The whole cluster is lost. This stage directly follows the faults, and only [`Client::survivor`] works in it.
+    Disaster = 7,
 }
 
 impl Stage {
@@ -69,6 +72,7 @@ impl Stage {
 pub struct StageClock {
     stage: AtomicU8,
     is_set_up: AtomicBool,
+    lost: Notify,
 }
 
 impl StageClock {
@@ -81,13 +85,24 @@ impl StageClock {
             3 => Stage::Recovered,
             4 => Stage::Quiet,
             5 => Stage::Finished,
-            _ => Stage::Accounting,
+            6 => Stage::Accounting,
+            _ => Stage::Disaster,
         }
     }
 
     /// From now on.
     pub fn set(&self, stage: Stage) {
         self.stage.store(stage as u8, Ordering::Relaxed);
+        if stage == Stage::Disaster {
+            self.lost.notify_waiters();
+        }
+    }
+
+    /// Waits until the whole cluster is lost.
+    pub async fn until_disaster(&self) {
+        if self.now() != Stage::Disaster {
+            self.lost.notified().await;
+        }
     }
 
     /// Whether the cluster has the backup and the set-up with which it begins.
@@ -132,9 +147,11 @@ pub struct Client {
     /// Successful calls by workload: they show whether a run makes progress.
     pub done: Mutex<BTreeMap<&'static str, u64>>,
     /// Calls that it repeats, and why they fail, for error messages.
-    pub failures: Mutex<BTreeMap<String, String>>,
+    pub failures: Arc<Mutex<BTreeMap<String, String>>>,
     under_way: Arc<()>,
     calls: AtomicU64,
+    /// Whether it still makes calls after a disaster.
+    survives: bool,
     /// The positions of the nodes that it calls.
     pub nodes: Vec<usize>,
     /// What it knows about the machines, and orders.
@@ -165,14 +182,27 @@ impl Client {
             witness,
             stage,
             done: Mutex::default(),
-            failures: Mutex::default(),
+            failures: Arc::default(),
             under_way: Arc::default(),
             calls: AtomicU64::new(0),
+            survives: false,
             channels: Mutex::default(),
             desk,
             nodes,
             traffic,
         }
+    }
+
+    /// Another process on the same host, which goes on after a disaster.
+    pub fn survivor(&self) -> Self {
+        let plan = self.plan.clone();
+        let dice = Dice::new(plan.seed, "survivor");
+        let traffic = self.traffic.clone();
+        let other =
+            Self::new(self.position, plan, self.desk.clone(), traffic, self.witness.clone(), self.stage.clone());
+        // No client makes this many calls, so the numbers of the two processes differ.
+        let calls = AtomicU64::new(500_000_000);
+        Self { dice, calls, skew: self.skew.clone(), failures: self.failures.clone(), survives: true, ..other }
     }
 
     /// What its own clock shows, UTC milliseconds.
@@ -273,6 +303,10 @@ impl Client {
 
     /// Makes a call on a connection of the caller's choice.
     pub async fn call_by<Q: Rpc>(&self, route: Route, within: Duration, request: &Q) -> Result<Q::Response, Status> {
+        if self.stage.now() == Stage::Disaster && !self.survives {
+            // The ordinary workloads end with their cluster. A late write would keep the new one from being restored.
+            std::future::pending::<()>().await;
+        }
         let answer = rpc::send(route, Q::METHOD, within, request.encode_to_vec()).await?;
         self.witness.answered(Q::METHOD);
         Ok(Q::Response::decode(&answer[..]).expect("a node sends valid messages"))

@@ -20,6 +20,27 @@ pub enum Order {
     FormNewCluster,
 }
 
+/// What the simulation and the survivors of a disaster tell each other. Times are UTC milliseconds.
+#[derive(Debug, Default)]
+pub struct DisasterNotes {
+    /// Whether the operator has created the campaigns that it needs.
+    pub is_prepared: bool,
+    /// Whether the backup service has made a backup since then.
+    pub has_backup: bool,
+    /// Whether the backup service hangs.
+    pub is_service_hanging: bool,
+    /// Whether the backup service has died.
+    pub is_service_dead: bool,
+    /// The restore must reach this time.
+    pub owed_ms: u64,
+    /// When the cluster was lost.
+    pub lost_ms: u64,
+    /// Whether an empty cluster is ready for the restore.
+    pub has_new_cluster: bool,
+    /// The restore claims to have everything that was acknowledged before this time.
+    pub complete_ms: u64,
+}
+
 /// It is shared by the world and all clients.
 #[derive(Debug, Default)]
 pub struct Desk {
@@ -29,6 +50,8 @@ pub struct Desk {
     pub is_paged: AtomicBool,
     /// The ids of all nodes that still have a machine. They are known only while all machines run.
     pub node_ids: Mutex<Option<BTreeSet<NodeId>>>,
+    /// The course of the plan's disaster.
+    pub disaster: Mutex<DisasterNotes>,
 }
 
 impl Desk {

@@ -39,7 +39,7 @@ use self::{
     trap::ExecutorTrap,
 };
 use crate::{
-    clock::Skew,
+    clock::{Skew, epoch_ms},
     dice::Dice,
     events::NodeEvent,
     plan::{Plan, ZONES},
@@ -103,8 +103,8 @@ pub struct World {
     restart_ms: Vec<Option<u64>>,
     /// How many nodes have lost their disks.
     disks_lost: u32,
-    /// Most nodes were lost for good, and one goes on.
-    is_majority_lost: bool,
+    /// When most nodes were lost for good, so that one goes on, in UTC milliseconds.
+    majority_lost_ms: Option<u64>,
     /// How many copies of disks were made.
     copies: u32,
     /// What faults are about to do, and when, simulated milliseconds.
@@ -181,7 +181,7 @@ impl World {
             dice: Dice::new(plan.seed, "faults at work"),
             restart_ms: vec![None; nodes.len()],
             disks_lost: 0,
-            is_majority_lost: false,
+            majority_lost_ms: None,
             copies: 0,
             agenda: Vec::new(),
             faults: BTreeMap::new(),
@@ -501,7 +501,7 @@ impl World {
     /// others.
     pub fn lose_all_but(&mut self, left: usize) {
         self.crash_all();
-        self.is_majority_lost = true;
+        self.majority_lost_ms = Some(epoch_ms() + self.now_ms());
         self.witness.majority_lost(self.now_ms());
         (0..self.nodes.len()).filter(|node| *node != left).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
         self.nodes[left].send(Errand::GoOn);
@@ -512,6 +512,20 @@ impl World {
         self.crash_all();
         (0..self.nodes.len()).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
         self.addresses.set_hints(0, Hints::Previous);
+        // The new cluster gives the same ids to other nodes.
+        self.sabotage.leaving.lock().clear();
+    }
+
+    /// The number of shards in the nodes' configuration.
+    pub fn shards(&self) -> u32 {
+        self.nodes[0].shards.load(Ordering::Relaxed)
+    }
+
+    /// Changes that number for the next cluster.
+    pub fn set_shards(&self, shards: u32) {
+        for slot in self.slots() {
+            slot.shards.store(shards, Ordering::Relaxed);
+        }
     }
 
     fn crash_all(&mut self) {
@@ -542,7 +556,12 @@ impl World {
 
     /// Whether most nodes were lost for good, so that one went on.
     pub fn is_majority_lost(&self) -> bool {
-        self.is_majority_lost
+        self.majority_lost_ms.is_some()
+    }
+
+    /// When that happened, in UTC milliseconds.
+    pub fn majority_lost_ms(&self) -> Option<u64> {
+        self.majority_lost_ms
     }
 
     /// Copies a node's disks, as they are at this moment.

@@ -99,7 +99,7 @@ pub struct NodeSlot {
     /// Settings of its configuration.
     pub settings: Settings,
     /// Shards of the cluster.
-    pub shards: u32,
+    pub shards: AtomicU32,
     /// Its failure domain, if it has one.
     pub zone: String,
     /// Its source of randomness.
@@ -162,7 +162,7 @@ impl NodeSlot {
             speed_micros: [plan.sync_micros, plan.blocking_micros],
             addresses,
             settings: plan.settings.clone(),
-            shards: plan.shards,
+            shards: AtomicU32::new(plan.shards),
             zone: plan.zone(position),
             traffic,
             witness,
@@ -264,7 +264,7 @@ impl NodeSlot {
             hold_upgrade: self.holds_upgrade && feature_level == FEATURE_LEVEL,
             serve_only: self.is_serve_only,
             client_port: API_PORT,
-            shards: Some(self.shards),
+            shards: Some(self.shards.load(Ordering::Relaxed)),
             settings: self.settings.clone(),
             peers: PeerConfig {
                 addr: any(port),

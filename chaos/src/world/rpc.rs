@@ -87,7 +87,10 @@ rpcs! {
     PauseCampaign(PauseCampaignRequest) -> PauseCampaignResponse;
     PlanOperation(PlanOperationRequest) -> PlanOperationResponse;
     PutTracks(PutTracksRequest) -> PutTracksResponse;
+    ReadClusterRecords(ReadClusterRecordsRequest) -> ReadClusterRecordsResponse;
+    ReadLog(ReadLogRequest) -> ReadLogResponse;
     ReadShard(ReadShardRequest) -> ReadShardResponse;
+    ReadSnapshot(ReadSnapshotRequest) -> ReadSnapshotResponse;
     RecordPayment(RecordPaymentRequest) -> RecordPaymentResponse;
     RemoveTracks(RemoveTracksRequest) -> RemoveTracksResponse;
     Report(ReportRequest) -> ReportResponse;

@@ -1,4 +1,5 @@
-//! Loses the cluster together with its latest payment, and brings it back from a backup or from one node's disks.
+//! Loses the cluster together with its latest payment, and brings it back from a backup or from one node's disks. The late
+//! plays of the lost cluster still bill, unless the backup is one of ReadShard, which has no token keys.
 
 use andante_api::v1;
 use andante_base::finding::Kind;
@@ -7,11 +8,15 @@ use andante_campaign::backup::LedgersDigest;
 use super::{Accountant, books::UNIT_MICROS};
 use crate::{
     clock::true_now_ms,
-    workloads::caller::{Checked, equal},
+    workloads::{
+        caller::{Checked, equal},
+        disaster::{archive, restore},
+        reports::RETRY_MS,
+    },
     world::desk::Order,
 };
 
-/// A backup in memory. The product's own functions for backups need files and threads.
+/// A backup of ReadShard in memory. The product's own functions for backups need files and threads.
 struct Backup {
     begin: v1::BeginRestoreRequest,
     shards: Vec<v1::ReadShardResponse>,
@@ -22,22 +27,31 @@ impl Accountant<'_> {
         let client = self.client;
         let before = self.earlier.iter().filter(|visit| visit.had_disaster).count() as u64;
         // The first node has all shards only in a cluster of three.
-        let recovers = client.plan.nodes == 3 && (client.plan.seed % 4 + before).is_multiple_of(4);
+        let turn = client.plan.seed % 4 + before;
+        let recovers = client.plan.nodes == 3 && turn.is_multiple_of(4);
+        let keeps_tokens = turn % 4 != 2;
         self.visit.had_disaster = true;
         let reference = self.new_name("lost");
         let paid_ms;
-        if !recovers {
-            let backup = self.back_up().await?;
-            paid_ms = self.pay_in_vain(&reference).await?;
-            client.desk.order(Order::FormNewCluster).await;
-            self.restore(backup).await?;
-            self.lose_late_plays().await?;
-            client.witness.markers.hit("accounts-restored");
-        } else {
+        if recovers {
             client.desk.order(Order::StopFirstNode).await;
             paid_ms = self.pay_in_vain(&reference).await?;
             client.desk.order(Order::RecoverFirstNode).await;
             client.witness.markers.hit("accounts-recovered");
+        } else if keeps_tokens {
+            let backup = self.read_snapshots().await;
+            paid_ms = self.pay_in_vain(&reference).await?;
+            client.desk.order(Order::FormNewCluster).await;
+            restore::restore(&self.caller, backup, false).await?;
+            client.witness.markers.hit("accounts-restored-with-tokens");
+        } else {
+            let backup = self.back_up().await?;
+            paid_ms = self.pay_in_vain(&reference).await?;
+            client.desk.order(Order::FormNewCluster).await;
+            self.restore(backup).await?;
+            self.visit.lost_tokens = true;
+            self.lose_late_plays().await?;
+            client.witness.markers.hit("accounts-restored");
         }
         // For a moment, the status may still show the restore instead.
         let is_paused = async || {
@@ -66,6 +80,15 @@ impl Accountant<'_> {
         Ok(true_now_ms())
     }
 
+    async fn read_snapshots(&self) -> archive::Backup {
+        loop {
+            match archive::read_backup(self.client).await {
+                Some(backup) => return backup,
+                None => self.client.pause(RETRY_MS).await,
+            }
+        }
+    }
+
     async fn back_up(&self) -> Checked<Backup> {
         let cluster = self.caller.get(&v1::DescribeClusterRequest {}).await?;
         let mut shards = Vec::new();
@@ -83,6 +106,7 @@ impl Accountant<'_> {
             backup_ms: cluster.now_ms,
             dry_run: false,
             blocked_tracks: self.caller.get(&v1::ListBlockedTracksRequest::default()).await?.tracks,
+            token_keys: Vec::new(),
         };
         Ok(Backup { begin, shards })
     }

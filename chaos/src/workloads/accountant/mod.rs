@@ -64,6 +64,8 @@ struct Visit {
     evening_ms: u64,
     opt_ins: BTreeSet<Row>,
     had_disaster: bool,
+    /// Whether the disaster has made the earlier tokens invalid.
+    lost_tokens: bool,
     /// Each owner's statement as the first audit saw it.
     statements: [Option<Vec<v1::ReportRow>>; 2],
 }
@@ -164,8 +166,8 @@ impl Accountant<'_> {
         self.play_opt_ins().await?;
 
         self.skip(2 * DAY_MS).await;
-        // A restore or a recovery may hold money back for longer.
-        if theme != Theme::Disaster {
+        // A restore without token keys holds money back for longer. Any other loss keeps allowances open for one day.
+        if !self.visit.lost_tokens {
             self.wait_until_closed().await?;
             let mut free_micros = Vec::new();
             for owner in 0..OWNERS.len() {

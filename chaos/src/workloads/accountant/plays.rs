@@ -119,7 +119,7 @@ impl Accountant<'_> {
         Ok(())
     }
 
-    /// A restored cluster accepts no token of the former one.
+    /// Without the token keys, a restored cluster accepts no token of the former one.
     pub(super) async fn lose_late_plays(&mut self) -> Checked {
         for play in std::mem::take(&mut self.late_plays) {
             equal(
