@@ -212,6 +212,7 @@ fn describe(summary: &Summary) -> String {
         // Writing to a string cannot fail.
         let _ = write!(notes, "\nseed {}: {}\n  repeat it with: {command}", verdict.seed, timeline.display());
         let _ = write!(notes, "\n  played: {}", verdict.played);
+        notes.extend(verdict.disaster.iter().map(|sentence| format!("\n  disaster: {sentence}")));
         notes.extend(verdict.broken.iter().map(|sentence| format!("\n  {sentence}")));
     }
     let left_out = summary.runs.first().map(|run| run.verdict.left_out.join("\n")).unwrap_or_default();

@@ -103,7 +103,7 @@ impl Machine {
     /// The kinds of faults that this machine cannot inject, each with what it lacks.
     pub(super) fn impossible(&self) -> Vec<(Kind, &'static str)> {
         let lacks = |kind| match kind {
-            Kind::Overload | Kind::Kill | Kind::Freeze | Kind::Zone => None,
+            Kind::Overload | Kind::Kill | Kind::Freeze | Kind::Zone | Kind::Disaster => None,
             Kind::Clock => self.faketime.is_none().then_some("libfaketime"),
             Kind::SlowDisk | Kind::SlowDisks => self.slow_syncs.is_none().then_some("a C compiler"),
             _ if !self.isolated => Some("root and network namespaces"),

@@ -3,6 +3,7 @@
 //! The seed decides the faults and their order. The kernel decides the timing, so two runs of one seed differ in
 //! detail.
 
+mod disaster;
 mod flood;
 mod load;
 pub mod machine;
@@ -58,9 +59,11 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         .iter()
         .map(|(kind, needs)| format!("The fault {kind} was left out, because it needs {needs}."))
         .collect();
-    let kinds: Vec<Kind> =
+    let mut kinds: Vec<Kind> =
         setup.kinds.iter().copied().filter(|k| impossible.iter().all(|(kind, _)| kind != k)).collect();
     ensure!(!kinds.is_empty(), "{}", left_out.join(" "));
+    let has_disaster = kinds.contains(&Kind::Disaster);
+    kinds.retain(|kind| *kind != Kind::Disaster);
 
     let mut nodes = Nodes::new(setup, machine);
     let operator = Operator::form(&mut nodes, layout).await.context("the cluster did not form")?;
@@ -130,7 +133,15 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
     if operator.large_campaigns.load(Ordering::Relaxed) == 0 {
         broken.push("operations: no large campaign was created".into());
     }
-    let verdict = Verdict { seed, layout, played, broken, left_out, billed: load.billed(), moves, transfers, periods };
+    let mut disaster = None;
+    if has_disaster && broken.is_empty() {
+        match Box::pin(disaster::play(setup, &mut nodes, &operator)).await {
+            Ok(sentence) => disaster = Some(sentence),
+            Err(error) => broken.push(format!("disaster: {error:#}")),
+        }
+    }
+    let billed = load.billed();
+    let verdict = Verdict { seed, layout, played, broken, left_out, billed, moves, transfers, disaster, periods };
     std::fs::write(setup.out.join("timeline.html"), page::render(&verdict, &plays, zero, &setup.command)?)?;
     Ok(verdict)
 }
@@ -195,6 +206,11 @@ impl Course<'_> {
     async fn follow_schedule(&mut self, nodes: &mut Nodes<'_>, kinds: Vec<Kind>) -> anyhow::Result<()> {
         let first_begun = Instant::now();
         sleep(WARM_UP).await;
+        if kinds.is_empty() {
+            // The run has only a disaster. The load and the operator still need their time.
+            sleep(self.setup.settle).await;
+            return Ok(());
+        }
         for episode in schedule::episodes(self.setup.seed, self.setup.layout, kinds) {
             self.end_period(&[], None, None);
             let begun = Instant::now();

@@ -29,6 +29,8 @@ pub(super) struct Nodes<'a> {
     processes: Vec<Option<Child>>,
     /// How many of the first nodes have been upgraded, if the run begins with an earlier program.
     upgraded: usize,
+    /// The number of shards with which the first node forms a cluster.
+    shards: u32,
     /// The token with which the other nodes join the first one.
     pub(super) join_token: String,
     /// How often the serve-only node has ended because the cluster had forgotten it.
@@ -45,6 +47,7 @@ impl<'a> Nodes<'a> {
             machine,
             processes,
             upgraded: 0,
+            shards: SHARDS,
             join_token: String::new(),
             times_forgotten: 0,
             earlier_log_bytes: 0,
@@ -77,7 +80,7 @@ impl<'a> Nodes<'a> {
         let machine = self.machine;
         let log = OpenOptions::new().create(true).append(true).open(self.log(node))?;
         let mut command = machine.command(node, program);
-        command.args(["node", "--tls", "on", "--auth", "on", "--insecure-http", "--shards", &SHARDS.to_string()]);
+        command.args(["node", "--tls", "on", "--auth", "on", "--insecure-http", "--shards", &self.shards.to_string()]);
         command.arg("--data-dir").arg(machine.disk(node).join("data"));
         for (flag, port) in [("--grpc", 7400), ("--http", 7401), ("--peer", 7402)] {
             command.args([flag, &format!("{}:{port}", machine.ip(node))]);
@@ -129,6 +132,7 @@ impl<'a> Nodes<'a> {
                     self.slow(fault, Some(amount)).await?
                 }
                 Kind::Partition | Kind::OneWay | Kind::Link | Kind::Loss | Kind::Mtu | Kind::Overload => {}
+                Kind::Disaster => unreachable!("a disaster is not part of the schedule"),
             }
         }
         if faults.iter().any(|fault| fault.kind.drops_packets()) {
@@ -184,6 +188,24 @@ impl<'a> Nodes<'a> {
                 _ => self.machine.limit_rate(node, amount).await?,
             }
         }
+        Ok(())
+    }
+
+    /// Kills all nodes and deletes their data. The next cluster has this many shards.
+    pub(super) async fn lose_all(&mut self, shards: u32) -> anyhow::Result<()> {
+        // All processes get the signal before the first one is awaited, so that none outlives the others.
+        for process in self.processes.iter_mut().flatten() {
+            process.start_kill()?;
+        }
+        for node in 0..self.processes.len() {
+            self.kill(node).await?;
+            let data = self.machine.disk(node).join("data");
+            if data.exists() {
+                std::fs::remove_dir_all(data)?;
+            }
+        }
+        self.shards = shards;
+        self.join_token.clear();
         Ok(())
     }
 

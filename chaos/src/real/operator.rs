@@ -152,7 +152,7 @@ impl Operator {
     }
 
     /// Turns automatic balancing on, with a preferred zone for leaders or without one.
-    async fn balance_towards(&self, zone: Option<&str>) -> anyhow::Result<()> {
+    pub(super) async fn balance_towards(&self, zone: Option<&str>) -> anyhow::Result<()> {
         let leader_zones = zone.into_iter().map(Into::into).collect();
         let settings = v1::ClusterSettings { balance_after_ms: BALANCE_AFTER_MS, leader_zones, ..Default::default() };
         let mut request = v1::UpdateClusterSettingsRequest { settings: Some(settings), ..Default::default() };

@@ -65,6 +65,8 @@ pub enum Kind {
     SlowLinks,
     /// All nodes get more slates than they can answer.
     Overload,
+    /// All nodes and their disks are lost, and a new cluster is restored from the archive. It comes once, after the audit.
+    Disaster,
 }
 
 impl Kind {
@@ -140,6 +142,7 @@ impl fmt::Display for Fault {
             Kind::SlowLink => write!(f, "node {node} can send {amount} kbit/s"),
             Kind::SlowLinks => write!(f, "each node can send {amount} kbit/s"),
             Kind::Overload => write!(f, "{amount} plain stubs and as many clients overload the nodes"),
+            Kind::Disaster => write!(f, "the whole cluster is lost"),
         }
     }
 }
@@ -202,8 +205,9 @@ mod tests {
     #[test]
     fn a_schedule_repeats_uses_every_kind_and_leaves_each_shard_its_majority() {
         for seed in 0..30 {
-            let draw =
-                || episodes(seed, Layout::of(seed), Kind::value_variants().to_vec()).take(15).collect::<Vec<_>>();
+            let mut scheduled = Kind::value_variants().to_vec();
+            scheduled.retain(|kind| *kind != Kind::Disaster);
+            let draw = || episodes(seed, Layout::of(seed), scheduled.clone()).take(15).collect::<Vec<_>>();
             assert_eq!(draw(), draw());
             let kinds: BTreeSet<Kind> = draw().iter().flat_map(|episode| &episode.faults).map(|f| f.kind).collect();
             assert_eq!(kinds.len(), 15);

@@ -69,6 +69,8 @@ pub struct Verdict {
     pub moves: u64,
     /// The leadership transfers that succeeded.
     pub transfers: u64,
+    /// The result of the disaster in words, if the run had one that held.
+    pub disaster: Option<String>,
     /// The periods with and without faults.
     pub periods: Vec<Seen>,
 }
