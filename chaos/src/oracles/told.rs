@@ -16,7 +16,7 @@ use crate::{
     events::ClientEvent,
     ledger::{Answer, Ledger},
     plan::Plan,
-    workloads::campaigns,
+    workloads::play_log,
     world::World,
 };
 
@@ -43,7 +43,7 @@ impl Oracle for Told {
         let mut ledger = self.ledger.lock();
         match event {
             ClientEvent::Placed(placed) => {
-                let terms = campaigns::terms(&self.plan, &placed.placement.campaign);
+                let terms = play_log::terms(&self.plan, &placed.placement.campaign);
                 ledger.placed(placed.placement, terms, true_now_ms())?;
             }
             ClientEvent::Reporting(event) if is_long_play(event) => ledger.reporting(&event.token),

@@ -7,12 +7,7 @@ use andante_campaign::token::campaign_key;
 use andante_cluster::{BUCKETS, bucket_of};
 use tonic::Code;
 
-use super::scarce;
-use crate::{
-    ledger::Terms,
-    plan::Plan,
-    world::client::{Client, FLIGHT_MS},
-};
+use crate::world::client::Client;
 
 /// What all deliveries cost, micros.
 pub const PRICE_MICROS: u64 = 1_000;
@@ -94,18 +89,8 @@ pub(super) fn late_window_ms(client: &Client, name: &str) -> u64 {
     if has_late_window(name) { client.plan.load.late_window_ms } else { 0 }
 }
 
-fn has_late_window(name: &str) -> bool {
+pub(super) fn has_late_window(name: &str) -> bool {
     number(name).map_or(name.strip_prefix(TEMPORARY) == Some("1"), |number| matches!(number % 6, 2 | 3 | 5))
-}
-
-/// What the ledger must know about a campaign. A permanent one is purged only if an outage outlasts its flight.
-pub fn terms(plan: &Plan, name: &str) -> Terms {
-    let has_window = is_permanent(name) && has_late_window(name) || scarce::names().iter().any(|scarce| scarce == name);
-    let outlasts_flights = plan.disaster.is_some_and(|disaster| disaster.outage_ms >= FLIGHT_MS);
-    Terms {
-        late_window_ms: if has_window { plan.load.late_window_ms } else { 0 },
-        may_be_removed: !is_permanent(name) || outlasts_flights,
-    }
 }
 
 fn number(name: &str) -> Option<u32> {

@@ -20,7 +20,7 @@ mod operator;
 mod opt_ins;
 mod orderly;
 mod outcomes;
-mod play_log;
+pub mod play_log;
 mod proposals;
 mod reads;
 mod reports;

@@ -6,17 +6,30 @@ use andante_api::v1::{self, OutcomeStatus};
 
 use super::{
     caller::{Caller, Checked},
-    campaigns::TIME_ZONE,
+    campaigns::{TIME_ZONE, has_late_window, is_permanent},
     reports::{RETRY_MS, long_stream},
+    scarce,
 };
 use crate::{
     clock::true_now_ms,
-    ledger::{Answer, Books, Fate},
-    world::client::{Client, Stage},
+    ledger::{Answer, Books, Fate, Terms},
+    plan::Plan,
+    world::client::{Client, FLIGHT_MS, Stage},
 };
 
 const BATCH_EVENTS: usize = 200;
 const DEADLINE: Duration = Duration::from_secs(5);
+
+/// What the ledger must know about a campaign. A permanent one is purged only if an outage outlasts its flight.
+pub fn terms(plan: &Plan, name: &str) -> Terms {
+    let is_scarce = scarce::names().iter().any(|scarce| scarce == name);
+    let has_window = is_scarce || is_permanent(name) && has_late_window(name);
+    let outlasts_flights = plan.disaster.is_some_and(|disaster| disaster.outage_ms >= FLIGHT_MS);
+    Terms {
+        late_window_ms: if has_window { plan.load.late_window_ms } else { 0 },
+        may_be_removed: !is_permanent(name) || outlasts_flights,
+    }
+}
 
 /// The task of the first client after `majority-lost`. The other workloads go on meanwhile.
 pub(super) async fn report_after_recovery(client: Arc<Client>) {

@@ -291,7 +291,7 @@ mod tests {
     const GROUP: GroupId = GroupId(1);
 
     fn witness() -> NodeWitness {
-        NodeWitness { node: 0, witness: Witness::new(Arc::default(), |_| Ok(())) }
+        NodeWitness { node: 0, witness: Witness::new(Arc::default(), Arc::default(), |_| Ok(())) }
     }
 
     /// Writes the entry and the vote of a term.
