@@ -35,6 +35,8 @@ pub(super) struct Play {
     pub(super) cap_micros: u64,
     pub(super) held_until_ms: u64,
     pub(super) window_ms: u64,
+    /// How much of its late window a restore or a recovery has added to its hold time.
+    pub(super) held_longer_ms: u64,
     pub(super) fate: Fate,
     /// Whether a restore or a forced deletion has made its token worthless.
     pub(super) is_given_up: bool,
@@ -77,7 +79,12 @@ pub(super) struct Books {
 impl Play {
     /// Whether its hold time or its late window still lasts.
     pub(super) fn is_open(&self, now_ms: u64) -> bool {
-        !self.is_given_up && now_ms < self.held_until_ms + self.window_ms
+        !self.is_given_up && now_ms < self.held_until_ms + self.window_left_ms()
+    }
+
+    /// The part of its late window that follows its hold time.
+    pub(super) fn window_left_ms(&self) -> u64 {
+        self.window_ms.saturating_sub(self.held_longer_ms)
     }
 
     pub(super) fn can_change(&self, now_ms: u64) -> bool {
@@ -111,8 +118,8 @@ impl Books {
         let reserved = self.plays.iter().filter(|play| play.is_reserved(made_ms));
         let open: Vec<(usize, u32)> = reserved.map(allowance).collect();
         for play in self.plays.iter_mut().filter(|play| open.contains(&allowance(play))) {
-            play.window_ms = (play.held_until_ms + play.window_ms).saturating_sub(until_ms);
-            play.held_until_ms = until_ms;
+            play.held_longer_ms += until_ms.saturating_sub(play.held_until_ms);
+            play.held_until_ms = play.held_until_ms.max(until_ms);
         }
     }
 

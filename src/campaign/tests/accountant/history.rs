@@ -302,6 +302,7 @@ impl History {
                 cap_micros,
                 held_until_ms: granted.issue_until_ms + spec.hold_ms,
                 window_ms: spec.late_window_ms,
+                held_longer_ms: 0,
                 fate: Fate::Unreported,
                 is_given_up: false,
                 is_kept: false,
@@ -374,7 +375,9 @@ impl History {
         let is_removable = campaign.is_deleted || campaign.is_ended;
         let expected = match play.fate {
             // Only a late window delays a removal.
-            Fate::Billed if is_removable && play.window_ms == 0 && status == Status::UnknownCampaign => Fate::Billed,
+            Fate::Billed if is_removable && play.window_left_ms() == 0 && status == Status::UnknownCampaign => {
+                Fate::Billed
+            }
             Fate::Billed if is_open && is_reversal => Fate::Reversed,
             Fate::Unreported if is_open && is_reversal => Fate::Free,
             Fate::Unreported if is_late && !(fits_budget && fits_cap) => Fate::Free,
