@@ -9,6 +9,7 @@ mod clients;
 mod common;
 mod dangers;
 mod demo;
+mod disaster;
 mod durability;
 mod failover;
 mod feed;

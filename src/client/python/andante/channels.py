@@ -18,7 +18,7 @@ import grpc
 from andante.errors import UnknownFateError, classify
 from andante.headers import Metadata
 from andante.names import LOOK_UP_EVERY_S, is_loopback, look_up
-from andante.nodes import Headers, Nodes, Token
+from andante.nodes import Authority, Headers, Nodes, Token
 from andante.waiting import LoopMonitor, ThreadMonitor, finish
 
 # How long the calls to an address that has left its name may still run, with asyncio.
@@ -52,7 +52,7 @@ OPTIONS: list[tuple[str, str | int]] = [
 class BlockingNodes(Nodes):
     """Nodes whose coroutines block the calling thread and never suspend."""
 
-    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
+    def __init__(self, addresses: Sequence[str], ca_pem: Authority, token: Token, tls_name: str | None) -> None:
         _cooperate_with_gevent()
         super().__init__(ThreadMonitor(), addresses, ca_pem, token, tls_name)
         # It keeps the lookups from adding a channel while the client closes.
@@ -141,7 +141,7 @@ class BlockingNodes(Nodes):
 class AsyncNodes(Nodes):
     """Nodes that belong to the running event loop."""
 
-    def __init__(self, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None) -> None:
+    def __init__(self, addresses: Sequence[str], ca_pem: Authority, token: Token, tls_name: str | None) -> None:
         super().__init__(LoopMonitor(), addresses, ca_pem, token, tls_name)
         self._tasks = [asyncio.create_task(self._follow(name)) for name in self._names]
 

@@ -64,7 +64,7 @@ class Client:
         self,
         addresses: Sequence[str],
         *,
-        ca_pem: bytes | None = None,
+        ca_pem: bytes | Callable[[], bytes] | None = None,
         token: str | Callable[[], str] | None = None,
         tls_name: str | None = "andante",
     ) -> None:
@@ -72,7 +72,8 @@ class Client:
 
         Args:
             addresses: The nodes as `host:port`, either in a list or in one string separated by commas.
-            ca_pem: The certificate of the cluster's authority. Passing it turns on TLS.
+            ca_pem: The certificate of the cluster's authority. Passing it turns on TLS. To replace it while the client
+                runs, pass a function such as `Path("ca.pem").read_bytes`. The client calls it if no node is ready.
             token: The access token, which requires TLS. To replace it while the client runs, pass a function such as
                 `Path("token").read_text`. The client calls it again when a node refuses the token.
             tls_name: The name that every node's certificate must contain. Pass None to check each node's own host name
@@ -200,7 +201,7 @@ class AsyncClient(_Calls):
         self,
         addresses: Sequence[str],
         *,
-        ca_pem: bytes | None = None,
+        ca_pem: bytes | Callable[[], bytes] | None = None,
         token: str | Callable[[], str] | None = None,
         tls_name: str | None = "andante",
     ) -> None:

@@ -58,6 +58,13 @@ class Home:
             self._first.pop(node, None)
             self._latest.pop(node, None)
 
+    def replace(self, old: Hashable, new: Hashable) -> None:
+        """Lets a node's new channel count for the cluster that its old one named first."""
+        with self._lock:
+            self._latest.pop(old, None)
+            if old in self._first:
+                self._first[new] = self._first.pop(old)
+
     def learn(self, node: Hashable, head: Iterable[tuple[str, str | bytes]] | None) -> str | None:
         """Records and returns the cluster that a reply names. A broken connection names none."""
         cluster = next((str(value) for key, value in head or () if key == CLUSTER), None)

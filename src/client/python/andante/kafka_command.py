@@ -118,7 +118,7 @@ def main() -> int:
     try:
         mapping, settings = _mapping(args), _settings(args)
         token = args.token_file.read_text if args.token_file else os.environ.get("ANDANTE_TOKEN") or None
-        client = Client(args.addr, ca_pem=args.ca.read_bytes() if args.ca else None, token=token)
+        client = Client(args.addr, ca_pem=args.ca.read_bytes if args.ca else None, token=token)
         consumer = PlayConsumer(client, mapping, settings, args.topics, args.rejects)
     except (ValueError, OSError, KafkaException) as error:
         return _fail(USAGE, error)

@@ -28,6 +28,8 @@ from andante.waiting import Monitor
 Method = Callable[[Any], Any]
 # An access token, or a function that returns the current one.
 Token = str | Callable[[], str] | None
+# The certificate of the cluster's authority, or a function that returns the current one.
+Authority = bytes | Callable[[], bytes] | None
 Headers = Iterable[tuple[str, str | bytes]] | None
 
 # No retry starts in this last share of the deadline. If no node is ready by then, the client calls one anyway, so
@@ -37,6 +39,8 @@ LAST_SHARE = 0.1
 READ_STATES_EVERY_S = 0.01
 # How often a node of another cluster gets a new chance. It may have restarted with its data while the client was idle.
 FORGET_CLUSTERS_EVERY_S = 10.0
+# How often a client without a ready node asks for the current authority.
+READ_AUTHORITY_EVERY_S = 1.0
 # How long a new client waits for its nodes to name their cluster.
 CHOOSE_WITHIN_S = 2.0
 HEALTH_CHECK = "/grpc.health.v1.Health/Check"
@@ -58,9 +62,12 @@ class Nodes(ABC):
     """
 
     def __init__(
-        self, monitor: Monitor, addresses: Sequence[str], ca_pem: bytes | None, token: Token, tls_name: str | None
+        self, monitor: Monitor, addresses: Sequence[str], ca_pem: Authority, token: Token, tls_name: str | None
     ) -> None:
         addresses = _checked_addresses(addresses)
+        self._read_ca = ca_pem if callable(ca_pem) else None
+        self._read_ca_at_s = 0.0
+        ca_pem = ca_pem() if callable(ca_pem) else ca_pem
         self._is_private = bool(ca_pem) or all(is_loopback(address) for address in addresses)
         self.metadata = _authorization(token() if callable(token) else token, self._is_private)
         self._ca_pem = ca_pem
@@ -259,9 +266,7 @@ class Nodes(ABC):
             if not self._closed and len(found) >= fewest:
                 for address in found:
                     if address not in channels:
-                        tls_name = self._tls_name or host_of(name)
-                        channels[address] = self._open(address, self._ca_pem, tls_name, is_direct=True)
-                        self._states[channels[address]] = self._state(channels[address])
+                        self._connect(name, address)
                 # The name's own channel stays open until a lookup finds it without running calls.
                 is_in_use = channels.get(name) in [*self._busy, *self._streams.values()]
                 kept = [*found, name] if is_in_use else found
@@ -271,6 +276,40 @@ class Nodes(ABC):
         for channel in gone:
             self._drop(channel)
             self.home.remove(channel)
+
+    def _connect(self, given: str, address: str) -> None:
+        """Opens the channel to a given address, or to one of its IP addresses. The caller holds the lock."""
+        if address == given:
+            channel = self._open(address, self._ca_pem, self._tls_name)
+        else:
+            channel = self._open(address, self._ca_pem, self._tls_name or host_of(given), is_direct=True)
+        self._by_address[given][address] = channel
+        self._states[channel] = self._state(channel)
+
+    def _reread_authority(self) -> None:
+        """Replaces all channels if no node is ready and the authority has changed, as it does in a restore."""
+        with self._monitor.lock:
+            is_due = time.monotonic() >= self._read_ca_at_s
+            if not self._read_ca or not is_due or any(map(self._is_ready, self.channels)):
+                return
+            self._read_ca_at_s = time.monotonic() + READ_AUTHORITY_EVERY_S
+        try:
+            ca_pem = self._read_ca()
+        except (OSError, ValueError):
+            return
+        with self._monitor.lock:
+            # An empty file is just being written, and must not turn TLS off.
+            if self._closed or not ca_pem or ca_pem == self._ca_pem:
+                return
+            self._ca_pem = ca_pem
+            gone = self._all_channels()
+            for given, channels in self._by_address.items():
+                for address, old in channels.items():
+                    self._connect(given, address)
+                    self.home.replace(old, channels[address])
+            self.channels = self._channels_for_calls()
+        for channel in gone:
+            self._drop(channel)
 
     def _channels_for_calls(self) -> dict[Any, str]:
         chosen: dict[Any, str] = {}
@@ -362,6 +401,8 @@ class Nodes(ABC):
         """Returns the node for an attempt. The caller removes it from `_busy` afterwards."""
         until = time.monotonic() + timeout_s
         while True:
+            if self._read_ca:
+                self._reread_authority()
             with self._monitor.lock:
                 self._read_states()
                 usable = self._usable()

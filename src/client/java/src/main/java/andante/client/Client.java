@@ -26,9 +26,6 @@ import io.grpc.NameResolverRegistry;
 import io.grpc.Status;
 import io.grpc.StatusRuntimeException;
 import io.grpc.TlsChannelCredentials;
-import java.io.ByteArrayInputStream;
-import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
@@ -38,6 +35,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
@@ -208,13 +206,24 @@ public final class Client implements AutoCloseable {
      */
     public static Client connectWithTokens(
             List<String> addresses, byte[] caPem, Supplier<String> token, String tlsName) {
+        return connectWithCredentials(addresses, () -> caPem, token, tlsName);
+    }
+
+    /** Calls {@link #connectWithCredentials(List, Callable, Supplier, String)} with the name that all nodes share. */
+    public static Client connectWithCredentials(List<String> addresses, Callable<byte[]> caPem, Supplier<String> token) {
+        return connectWithCredentials(addresses, caPem, token, TLS_NAME);
+    }
+
+    /**
+     * Like {@link #connectWithTokens(List, byte[], Supplier, String)}, with an authority that can be replaced too.
+     *
+     * @param caPem returns the current certificate of the cluster's authority, for example from its file. The client
+     *     calls it for each new connection.
+     */
+    public static Client connectWithCredentials(
+            List<String> addresses, Callable<byte[]> caPem, Supplier<String> token, String tlsName) {
         Tokens tokens = new Tokens(token);
-        ChannelCredentials trusted;
-        try {
-            trusted = TlsChannelCredentials.newBuilder().trustManager(new ByteArrayInputStream(caPem)).build();
-        } catch (IOException e) {
-            throw new UncheckedIOException(e);
-        }
+        ChannelCredentials trusted = TlsChannelCredentials.newBuilder().trustManager(new Authority(caPem)).build();
         return new Client(addresses, target -> Grpc.newChannelBuilder(target, trusted)
             .overrideAuthority(tlsName)
             .intercept(tokens));
