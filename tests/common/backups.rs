@@ -32,6 +32,12 @@ pub(crate) fn listed(cluster: &Cluster, args: &[&str]) -> Vec<String> {
     names(&list)
 }
 
+/// The backups that stay with `--keep`: the newest ones, and the first of each day.
+pub(crate) fn kept(made: &[String], keep: usize) -> Vec<String> {
+    let stays = |i: &usize| *i == 0 || made[i - 1][..8] != made[*i][..8] || i + keep >= made.len();
+    (0..made.len()).filter(stays).map(|i| made[i].clone()).collect()
+}
+
 pub(crate) fn path(path: &Path) -> &str {
     path.to_str().expect("a name")
 }

@@ -15,7 +15,7 @@ from typing import Any
 import alerts
 import yaml
 from image import REPOSITORY
-from runtime import GATEWAY, OWN_ADDRESS, TERMINATED, Container, Runtime, Spec, fetch
+from runtime import GATEWAY, OWN_ADDRESS, Container, Runtime, Spec, fetch
 
 from cluster import CAMPAIGN, ask, assert_exports_work, assert_play_is_billed, bill_a_play, step, until_healthy
 
@@ -86,34 +86,29 @@ class Kubernetes:
         return [f"{host}.{self.namespace}.svc.{DOMAIN}" for host in services + own]
 
     def start(self, name: str, pod: Object, zone: str = "") -> Container:
-        """Runs a pod's init containers to their end, and starts its container."""
+        """Starts a pod's container."""
         spec, security = pod["spec"], pod["spec"]["securityContext"]
         assert spec["enableServiceLinks"] is False and security["fsGroup"] == security["runAsGroup"], name
         volumes = {source["name"]: self.volume(source, security["fsGroup"]) for source in spec["volumes"]}
         fields = {"metadata.name": name, "metadata.labels['topology.kubernetes.io/zone']": zone}
         fields["status.podIP"] = OWN_ADDRESS
 
-        def start(container: Object, restarts: bool) -> Container:
-            assert container["image"] == "andante" and "command" not in container, name
-            assert container["securityContext"]["readOnlyRootFilesystem"], name
-            mounts = container["volumeMounts"]
-            described = Spec(
-                name=name,
-                arguments=container.get("args", []),
-                variables=self.variables(container, fields),
-                mounts={one["mountPath"]: (volumes[one["name"]], one.get("readOnly", False)) for one in mounts},
-                user=(security["runAsUser"], security["runAsGroup"]),
-                grace_s=spec.get("terminationGracePeriodSeconds", 30),
-                restarts=restarts,
-                host_names=self.host_names(name, pod["metadata"].get("labels", {})),
-                search_domains=[f"{self.namespace}.svc.{DOMAIN}", f"svc.{DOMAIN}", DOMAIN],
-            )
-            return Container(self.runtime, described)
-
-        for first in spec.get("initContainers", []):
-            assert start(first, restarts=False).finish() == 0, f"{first['name']} in {name} failed"
-        [main] = spec["containers"]
-        return start(main, restarts=spec.get("restartPolicy", "Always") == "Always")
+        [container] = spec["containers"]
+        assert container["image"] == "andante" and "command" not in container, name
+        assert container["securityContext"]["readOnlyRootFilesystem"], name
+        mounts = container["volumeMounts"]
+        described = Spec(
+            name=name,
+            arguments=container.get("args", []),
+            variables=self.variables(container, fields),
+            mounts={one["mountPath"]: (volumes[one["name"]], one.get("readOnly", False)) for one in mounts},
+            user=(security["runAsUser"], security["runAsGroup"]),
+            grace_s=spec.get("terminationGracePeriodSeconds", 30),
+            restarts=spec.get("restartPolicy", "Always") == "Always",
+            host_names=self.host_names(name, pod["metadata"].get("labels", {})),
+            search_domains=[f"{self.namespace}.svc.{DOMAIN}", f"svc.{DOMAIN}", DOMAIN],
+        )
+        return Container(self.runtime, described)
 
     def until_ready(self, running: Container, pod: Object) -> Container:
         """Waits until each of a pod's probes has succeeded."""
@@ -194,7 +189,7 @@ def check(runtime: Runtime) -> None:
     assert ".parquet" in (fetch(urllib.request.Request(BUCKET, headers=SIGNED)) or ""), "the bucket has no feed"
     scheduler = kubernetes.run_file("backup.yaml", "Deployment")
     runtime.until("a backup", lambda: any(one["latest_ms"] for one in ask(nodes[0], "cluster status")["backups"]))
-    scheduler.stop(TERMINATED)
+    scheduler.stop()
 
     step("Kubernetes: a serve-only node comes and goes, and no alert fires")
     server = kubernetes.run_file("serve.yaml", "Deployment")

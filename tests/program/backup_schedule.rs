@@ -6,7 +6,7 @@ use andante_testkit::cluster::{Cluster, Setup, until};
 
 use crate::common::{
     ANDANTE, Killed, andante,
-    backups::{listed, names, path, results, run},
+    backups::{kept, listed, names, path, results, run},
 };
 
 #[test]
@@ -17,15 +17,15 @@ fn the_newest_backups_stay_in_a_directory_and_the_cluster_knows_their_age() {
     let folder = cluster.dir().join("backups");
     let target = path(&folder);
     let once = ["backup", "run", target, "--every", "1h", "--keep", "2", "--once"];
-    let made: Vec<String> = (0..3).flat_map(|_| names(&results(&cluster, &once))).collect();
-    assert_eq!(made.len(), 3);
-    assert_eq!(listed(&cluster, &[target]), made[1..]);
+    let made: Vec<String> = (0..4).flat_map(|_| names(&results(&cluster, &once))).collect();
+    assert_eq!(made.len(), 4);
+    assert_eq!(listed(&cluster, &[target]), kept(&made, 2));
 
     // Simulate an interruption after the backup was finished but before it was stored.
-    fs::rename(folder.join(&made[2]), folder.join("making")).expect("renames");
+    fs::rename(folder.join(&made[3]), folder.join("making")).expect("renames");
     let finished = names(&results(&cluster, &once));
-    assert_eq!((finished.len(), &finished[0]), (2, &made[2]));
-    assert_eq!(listed(&cluster, &[target]), finished);
+    assert_eq!((finished.len(), &finished[0]), (2, &made[3]));
+    assert_eq!(listed(&cluster, &[target]), kept(&[&made[..3], &finished].concat(), 2));
     // Simulate an interruption while the backup was being written.
     fs::create_dir(folder.join("making")).expect("creates");
     fs::write(folder.join("making/shard-000.part"), "half").expect("writes");

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use crate::common::{
     ANDANTE,
-    backups::{listed, names, path, results},
+    backups::{kept, listed, names, path, results},
 };
 
 /// The objects of a mock of S3, by key.
@@ -77,7 +77,8 @@ fn foreign_objects_neither_stop_nor_mislead_any_command_and_stay_where_they_are(
     let [staging, fetched] = ["staging", "fetched"].map(|name| cluster.dir().join(name));
     let place = ["s3://music/andante", "--endpoint", &endpoint];
     let once = [&["backup", "run"][..], &place, &["--keep", "1", "--once", "--staging", path(&staging)]].concat();
-    let first = names(&results(&cluster, &once)).remove(0);
+    // The first backup of a day always stays, so the foreign objects get the name of the second.
+    let [daily, first] = [(); 2].map(|()| names(&results(&cluster, &once)).remove(0));
 
     let later = first.replacen("20", "21", 1);
     let foreign = [
@@ -95,13 +96,13 @@ fn foreign_objects_neither_stop_nor_mislead_any_command_and_stay_where_they_are(
     let foreign = foreign.map(|key| format!("andante/{key}"));
     objects.lock().extend(foreign.iter().map(|key| (key.clone(), b"not a backup".to_vec())));
 
-    assert_eq!(listed(&cluster, &place), [first.as_str()]);
+    assert_eq!(listed(&cluster, &place), [daily.as_str(), first.as_str()]);
     results(&cluster, &[&["backup", "fetch"][..], &place, &[path(&fetched)]].concat());
     results(&cluster, &["backup", "restore", path(&fetched), "--dry-run"]);
-    let second = names(&results(&cluster, &once));
-    assert_eq!(listed(&cluster, &place), second);
-    let mut left: Vec<String> = objects.lock().keys().filter(|key| !key.contains(&second[0])).cloned().collect();
-    assert_eq!(left.len(), foreign.len());
-    left.retain(|key| !foreign.contains(key));
+    let kept = kept(&[daily, first, names(&results(&cluster, &once)).remove(0)], 1);
+    assert_eq!(listed(&cluster, &place), kept);
+    let mut left: Vec<String> = objects.lock().keys().cloned().collect();
+    assert!(foreign.iter().all(|key| left.contains(key)), "{left:?}");
+    left.retain(|key| !foreign.contains(key) && !kept.iter().any(|name| key.contains(name)));
     assert_eq!(left, [""; 0]);
 }

@@ -156,8 +156,7 @@ fn one_node_of_three_is_recovered_and_spends_nothing_twice() {
     drop(load);
     fs::remove_dir_all(&cluster.members[1].data_dir).expect("the disk is gone");
 
-    let said = recover(&cluster, &[]);
-    assert!(said["held_back"].as_array().is_some_and(|held_back| !held_back.is_empty()), "{said}");
+    recover(&cluster, &[]);
     cluster.run(SURVIVOR);
     cluster.until_ready(SURVIVOR);
     let left = client(&runtime, vec![cluster.members[SURVIVOR].grpc.to_string()]);

@@ -141,6 +141,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "funnel",
             "directory_setting",
             "listener_keys",
+            "token_keys",
             "surface_list",
             "commands",
             "feature",

@@ -31,6 +31,7 @@ fn the_showcase_is_set_up_and_each_thing_to_try_has_its_effect() {
         shell
     };
     assert!(!printed("cluster status").contains("open item"));
+    until_it_prints("cluster status", "the archive is");
 
     succeed(&mut pasted("crash an actor", "")).expect("writes");
     until_it_prints("campaign explain cassette-orchard --json", r#""restarts":1"#);

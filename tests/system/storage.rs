@@ -19,7 +19,7 @@ use crate::{
     clients::python_environment,
     common::{
         ANDANTE, Killed, SECRET, andante,
-        backups::{listed, names, path, results, run},
+        backups::{kept, listed, names, path, results, run},
         repository,
     },
 };
@@ -135,11 +135,11 @@ fn backups_go_to_storage_in_parts_and_what_is_there_is_not_sent_again() {
     let finished = names(&results(&cluster, &once(&place, &staging)));
     assert_eq!((finished.len(), &finished[0]), (2, name));
     assert_eq!(storage.count(&uploads), 2, "it was there");
-    assert_eq!(listed(&cluster, &place), finished[1..], "the older one is not needed any more");
+    assert_eq!(listed(&cluster, &place), finished);
 
     // A finished run gives up its turn, but a scheduler that keeps running does not.
     let latest = names(&results(&cluster, &once(&place, &other)));
-    assert_eq!(listed(&cluster, &place), latest);
+    assert_eq!(listed(&cluster, &place), kept(&[finished, latest].concat(), 1));
     let forever =
         [&["backup", "run"][..], &place, &["--every", "1m", "--keep", "1", "--staging", path(&other)]].concat();
     let scheduler = Killed(andante(&cluster, &forever).spawn().expect("starts"));
@@ -151,7 +151,19 @@ fn backups_go_to_storage_in_parts_and_what_is_there_is_not_sent_again() {
         stands_by.status.code() == Some(7) && stands_by.stdout.is_empty() && said.contains("no backup was made"),
         "{said}"
     );
+    let late = "campaign create late --owner northlight --track nl-01 --end +2h --budget 5 --price 0.002";
+    until("the archive to begin", || {
+        results(&cluster, &[&["backup", "verify"][..], &place].concat())[0]["archive_files"].as_u64().filter(|n| *n > 0)
+    });
+    cluster.command(0, &Vec::from_iter(late.split(' ')));
+    until("the archive to have the campaign", || {
+        let verified = results(&cluster, &[&["backup", "verify"][..], &place].concat());
+        (verified[0]["campaigns"] == LARGE_CAMPAIGNS + 1).then_some(())
+    });
     drop(scheduler);
+    let new = Cluster::start(Setup::new(ANDANTE, 1, 2));
+    results(&new, &[&["backup", "restore"][..], &place].concat());
+    new.command(0, &["campaign", "get", "late"]);
 
     // Google Cloud Storage has the same XML interface.
     let google = ["gs://music/google", "--endpoint", &endpoint];

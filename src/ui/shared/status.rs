@@ -131,7 +131,7 @@ pub fn unspent(status: &GetClusterStatusResponse) -> Option<String> {
 pub fn archive(backup: &BackupStatus) -> String {
     match backup.archived_ms {
         0 => "there is no archive, so a restore lacks everything since the latest backup".to_owned(),
-        _ => format!("the archive is {} behind", crate::time::length(backup.archive_lag_ms.next_multiple_of(1_000))),
+        _ => format!("the archive is {} behind", time::length(backup.archive_lag_ms.next_multiple_of(1_000))),
     }
 }
 

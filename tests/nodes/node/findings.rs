@@ -237,6 +237,28 @@ impl Service {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cluster_that_bills_is_warned_until_backups_are_scheduled() {
+    let mut service = Service::start().await;
+    let is_warned = async |service: &Service| {
+        sleep(2 * ROUND).await;
+        let notes = service.served.node.cluster_status(Instant::now() + TIMEOUT).await.notes;
+        let is_counted = service.served.node.metrics().encode().contains("findings{kind=\"no_backups\"} 1\n");
+        assert_eq!(notes.iter().any(|note| note.kind == "no_backups"), is_counted, "{notes:?}");
+        is_counted
+    };
+    assert!(!is_warned(&service).await, "it has billed nothing");
+    service.place().await;
+    service.report().await;
+    assert!(is_warned(&service).await);
+    let client = Client::connect(caller_env(), ClientConfig::new([service.served.grpc.to_string()])).expect("a client");
+    let target = "/backups".to_owned();
+    let keeper = "service".to_owned();
+    let report = v1::ReportBackupsRequest { target, keeper, every_ms: HOUR_MS, ..Default::default() };
+    client.report_backups(&report).await.expect("is noted");
+    assert!(!is_warned(&service).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn punctual_reports_are_missed_within_two_hours() {
     let mut service = Service::start().await;
     for hour in 0..6 {

@@ -4,13 +4,14 @@ use andante_testkit::served::TIMEOUT;
 
 use super::fixture::Fixture;
 
-const ADVISORY: [&str; 14] = [
+const ADVISORY: [&str; 15] = [
     "account_migration",
     "attention",
     "auto_balance",
     "bars",
     "compute_digests",
     "forget_placements",
+    "keep_overflow",
     "measure_tables",
     "month_closing",
     "opt_in_terms",

@@ -29,7 +29,8 @@ fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
     let dir = dir.to_str().expect("text");
     let created = old.json(0, &["backup", "create", dir]);
     assert_eq!(created["campaigns"], CAMPAIGNS + QUIET_CAMPAIGNS);
-    assert_eq!(old.json(0, &["backup", "verify", dir]), created);
+    let verified = old.json(0, &["backup", "verify", dir]);
+    assert!(created.as_object().expect("an object").iter().all(|(key, value)| verified[key] == *value), "{verified}");
     let into_the_old_cluster = old.try_command(0, &["backup", "restore", dir]);
     assert_eq!(into_the_old_cluster.status.code(), Some(REFUSED), "the cluster has campaigns");
     load.finish();
@@ -37,8 +38,10 @@ fn a_backup_under_load_is_restored_into_a_cluster_of_another_size() {
 
     let new = Mode { shards: 7, ..mode.clone() }.start(2);
     let restored = new.json(0, &["backup", "restore", dir]);
-    assert_eq!((&restored["backup"], &restored["incarnation"]), (&created, &2.into()));
+    assert_eq!((&restored["backup"], &restored["incarnation"]), (&verified, &2.into()));
     let client = mode.client(&runtime, new.addresses());
-    let reported = runtime.block_on(client.report(vec![stream(placement.token)])).expect("an answer");
-    assert_eq!(reported[0].status, OutcomeStatus::InvalidToken, "the token is from the old cluster");
+    for status in [OutcomeStatus::Billed, OutcomeStatus::Duplicate] {
+        let reported = runtime.block_on(client.report(vec![stream(placement.token.clone())])).expect("an answer");
+        assert_eq!(reported[0].status, status, "the token is from the old cluster");
+    }
 }

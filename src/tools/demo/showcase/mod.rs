@@ -139,6 +139,11 @@ impl Showcase {
         self.cluster.addresses()
     }
 
+    /// A client of all nodes.
+    pub fn client(&self) -> Client {
+        self.client.clone()
+    }
+
     /// Creates the register, the opt-ins and the campaigns, and plays their history.
     ///
     /// # Errors

@@ -3,7 +3,6 @@
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use andante_backup::{self as backup, Manifest, Schedule, ScheduleEvent, Scheduler, StoredBackup, end_schedule};
-use andante_file_store::{BucketOptions, Target};
 use andante_ui_shared::{
     connect::Common,
     failure::{Failure, STANDING_BY},
@@ -11,10 +10,10 @@ use andante_ui_shared::{
     output::Output,
     time, typed,
 };
-use clap::{Subcommand, ValueEnum};
+use clap::Subcommand;
 use serde::Serialize;
 
-use super::{backup::describe_archive, node::signal};
+use super::{backup_summary::describe_archive, node::signal, target::TargetArgs};
 
 /// The shortest interval between backups. A shorter one would gain nothing beside the archive.
 const EVERY_MIN_MS: u64 = 60_000;
@@ -79,36 +78,6 @@ Examples:
 Exit codes:
   0  The schedule was removed.
   3  The cluster has no schedule for this target.";
-
-/// The options that select a target.
-#[derive(Debug, clap::Args)]
-pub(super) struct TargetArgs {
-    /// Where the backups are kept: a directory, s3://BUCKET/PREFIX or gs://BUCKET/PREFIX (required).
-    pub(super) target: String,
-    /// The URL of the storage service, such as https://minio.example:9000. For S3, the default is AWS_ENDPOINT_URL_S3,
-    /// AWS_ENDPOINT_URL or Amazon's.
-    #[arg(long, value_name = "URL")]
-    endpoint: Option<String>,
-    /// The region of the S3 bucket. The default is AWS_REGION, AWS_DEFAULT_REGION or us-east-1.
-    #[arg(long)]
-    region: Option<String>,
-    /// Whether the bucket's name goes into the path or the host name of S3 requests. The default is `host` for Amazon
-    /// S3, and `path` with --endpoint or if the name contains a dot.
-    #[arg(long, value_enum)]
-    addressing: Option<Addressing>,
-    /// An AWS credentials file, or the key file of a Google service account. By default the credentials come from the
-    /// service's standard environment variables, or from the workload identity of the machine or pod.
-    #[arg(long, value_name = "FILE")]
-    credentials: Option<PathBuf>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Addressing {
-    /// https://HOST/BUCKET/...
-    Path,
-    /// https://BUCKET.HOST/...
-    Host,
-}
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Run {
@@ -179,24 +148,6 @@ impl Command {
             Self::Fetch(args) => args.json,
             Self::Unschedule(args) => args.common.json,
         }
-    }
-}
-
-impl TargetArgs {
-    /// Whether the target is a directory, although an option for a bucket was given.
-    pub(super) fn is_directory_with_bucket_options(&self) -> bool {
-        let Self { target, endpoint, region, addressing, credentials } = self;
-        !target.contains("://")
-            && (endpoint.is_some() || region.is_some() || addressing.is_some() || credentials.is_some())
-    }
-
-    pub(super) fn target(self) -> Result<Target, Failure> {
-        let Self { target, endpoint, region, addressing, credentials } = self;
-        let bucket_in_host = addressing.map(|addressing| addressing == Addressing::Host);
-        let variables =
-            std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let variables = variables.collect();
-        Ok(Target::new(&target, &BucketOptions { endpoint, region, bucket_in_host, credentials, variables })?)
     }
 }
 

@@ -12,9 +12,11 @@ use std::{
     time::Duration,
 };
 
+use andante_backup::{Schedule, Scheduler};
 use andante_campaign::limits::TRACK_BYTES_MAX;
 use andante_cluster::env::Env;
 use andante_console::{self as console, Protection};
+use andante_file_store::Target;
 use andante_files::value;
 use andante_tools::demo::{
     self, Options, Progress, Showcase, ShowcaseOptions,
@@ -145,19 +147,23 @@ async fn keep(args: &Args, dir: &Path) -> anyhow::Result<()> {
     };
     let shown = tokio::select! {
         _ = stop => Ok(()),
-        failed = show(&mut showcase, args.json) => failed,
+        failed = show(&mut showcase, dir, args.json) => failed,
     };
     showcase.end().await?;
     shown
 }
 
 /// Returns only if it fails.
-async fn show(showcase: &mut Showcase, json: bool) -> anyhow::Result<()> {
+async fn show(showcase: &mut Showcase, dir: &Path, json: bool) -> anyhow::Result<()> {
     let progress = Progress::default();
     tokio::select! {
         filled = showcase.fill(&progress) => filled?,
         () = write_lines(&progress).then(|()| pending()), if !json => {}
     }
+    // A cluster without backups would open with a warning.
+    let schedule = Schedule { every: Duration::from_hours(1), keep: 1 };
+    let backups = Scheduler::new(showcase.client(), Target::Directory(dir.join("backups")), None, schedule)?;
+    backups.once(&|_| {}).await?;
     let addresses = showcase.addresses();
     let console = format!("http://{}/", addresses[0]);
     let label = format!("{console}owner?name={}", Showcase::LABEL);
@@ -177,7 +183,11 @@ async fn show(showcase: &mut Showcase, json: bool) -> anyhow::Result<()> {
              Press Ctrl-C to stop the cluster and delete its data. If you have added a node, stop it too."
         ))?;
     }
-    match showcase.play(&|result| Output::new(false).note(result)).await {}
+    let note = |result| Output::new(false).note(result);
+    tokio::select! {
+        never = showcase.play(&note) => match never {},
+        failed = backups.run(&|_| {}) => match failed? {},
+    }
 }
 
 async fn draw(bar: ProgressBar, progress: Arc<Progress>, json: bool) {

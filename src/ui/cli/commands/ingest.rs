@@ -24,7 +24,7 @@ use andante_ui_shared::{
 use tokio_util::sync::CancellationToken;
 
 use self::{mapping::MappingArgs, view::View};
-use super::{backup_schedule::TargetArgs, feed::until_forced_to_end};
+use super::{feed::until_forced_to_end, target::TargetArgs};
 
 /// The time for the rows that are under way after a signal. Kubernetes kills a process after 30 seconds by default.
 const GRACE: Duration = Duration::from_secs(25);

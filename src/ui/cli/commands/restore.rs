@@ -10,7 +10,7 @@ use andante_ui_shared::{
 };
 use serde::Serialize;
 
-use super::backup::{COUNTED, Source, VerifiedSummary, as_of, describe_archive};
+use super::backup_summary::{COUNTED, Source, VerifiedSummary, as_of, describe_archive};
 
 /// What to do about the pause of a restored or recovered cluster.
 pub(super) const PAUSED: &str =

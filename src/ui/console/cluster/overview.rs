@@ -173,13 +173,7 @@ impl<'a> BackupRow<'a> {
             0 => "none".to_owned(),
             at_ms => format!("{} ({} ago)", text::time(at_ms, ""), time::roughly(now_ms.saturating_sub(at_ms))),
         };
-        Self {
-            backup,
-            state,
-            latest,
-            archive: andante_ui_shared::status::archive(backup),
-            every: time::length(backup.every_ms),
-        }
+        Self { backup, state, latest, archive: status::archive(backup), every: time::length(backup.every_ms) }
     }
 }
 

@@ -14,7 +14,7 @@ use jiff::civil::Date;
 use serde_json::{Value, json};
 
 use super::{events, values};
-use crate::commands::backup_schedule::TargetArgs;
+use crate::commands::target::TargetArgs;
 
 pub(super) const COMPACT_HELP: &str = "\
 Examples:
