@@ -1,10 +1,8 @@
-//! Lets a backup carry data that the program that makes it does not know.
+//! The records of a backup that are neither campaigns nor final ledgers, such as accounts, blocks and tails.
 //!
-//! The manifest and the messages of `ReadShard` and `DescribeCluster` keep the content of feature level 4. A program would silently drop
-//! a field that was added to them. Everything newer travels among a shard's final ledgers instead, which programs of
-//! level 4 and later store and send back as they are. Only nodes pack and unpack these records.
-//!
-//! Programs of level 4 verify each final ledger. The records therefore follow a placeholder that is a valid one.
+//! They travel among a shard's final ledgers, which programs of feature level 4 and later store and send back as they are.
+//! Those programs verify each final ledger, so the records follow a placeholder that is a valid one. The manifest of
+//! format 1 and the messages of `ReadShard` keep the content of level 4, because such a program would drop a new field.
 
 use andante_campaign::{
     book::{Book, ShardBackup},

@@ -104,7 +104,8 @@ impl Book {
         self.remove_if_deleted(at);
     }
 
-    /// Ends the billing of an allowance whose money a recovery before feature level 9 has frozen. Its money stays reserved until it closes.
+    /// Ends the billing of an allowance that a recovery before feature level 9 has frozen. Its money stays reserved
+    /// until it closes.
     fn lapse(&mut self, at: u32, due: Due) {
         let closing = self.change_allowance(at, due.number, |allowance| {
             allowance.has_lapsed = true;
