@@ -4,6 +4,7 @@
 """
 
 import csv
+import re
 import tempfile
 import time
 import unittest
@@ -163,6 +164,32 @@ class Label(unittest.TestCase):
         tab.page.set_input_files("[type=file]", sheet)
         tab.press("Check the file")
         self.check(tab, "Expected to fall short", "The largest budget", "Too little traffic to tell", "Would fail")
+
+    def test_the_badge_the_verdict_and_the_list_follow_the_projection(self) -> None:
+        def book(name: str, *settings: str) -> None:
+            andante("campaign", "create", name, "--owner=fjord", "--track=fj-1", "--price=1", "--end=+20d", *settings)
+            self.addCleanup(andante, "campaign", "end", name)
+
+        book("capped", "--budget=250", "--daily-cap=10")
+        book("abroad", "--budget=250", "--market=JP")
+        tab = self.log_in("/")
+        for name, cause in (("capped", "daily cap"), ("abroad", "in other markets. Add markets")):
+            tab.page.goto(f"/campaign?name={name}")
+            verdict = tab.page.locator("#verdict").inner_text()
+            self.assertEqual(tab.page.locator(".heading .badge").inner_text(), "Needs attention")
+            self.assertIn(cause, verdict)
+            self.assertNotIn("as fast as it needs to", tab.text())
+            projected = re.search(r"the campaign delivers (\d+\s%)", tab.text())
+            self.assertRegex(verdict, projected[1].replace(" ", r"\s") if projected else r"deliver 0\s%")
+            tab.page.goto("/campaigns?state=attention")
+            expect(tab.page.get_by_role("link", name=name, exact=True)).to_be_visible()
+
+    def test_an_opt_in_of_a_booked_track_is_reviewed_with_a_warning(self) -> None:
+        andante("campaign", "create", "paid", "--owner=fjord", "--track=fj-4", "--budget=5", "--price=1", "--end=+2d")
+        self.addCleanup(andante, "campaign", "end", "paid")
+        tab = self.log_in("/catalogue")
+        tab.press(f"Opt in the artist: {MARKUP}")
+        self.check(tab, "campaigns also promote 1 of these tracks", "never pays for plays that the opt-in gives")
 
     def test_an_artist_is_opted_in_and_a_track_withdrawn(self) -> None:
         def selected() -> list[int]:

@@ -4,6 +4,7 @@ mod clocks;
 mod findings;
 mod fixture;
 mod market_weeks;
+mod story;
 mod tasks;
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};

@@ -2068,7 +2068,7 @@ pub struct Campaign {
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub attention: ::core::option::Option<Attention>,
 }
-/// Why a scheduled or running campaign needs attention. Chance and short interruptions do not cause it.
+/// Why a scheduled or running campaign needs attention. It follows from the campaign's projection, if there is one.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Attention {
@@ -3142,9 +3142,9 @@ pub enum AttentionKind {
     Unspecified = 0,
     /// The campaign cannot deliver at all, for example because all its tracks are blocked.
     Blocked = 1,
-    /// The campaign has delivered far less than its plan.
+    /// The campaign has delivered far less than its plan, and is not projected to catch up.
     Behind = 2,
-    /// The campaign is near its plan, but its recent delivery or its daily cap will leave much of the budget unspent.
+    /// The campaign is near its plan, but is projected to leave more than a tenth of its budget unspent.
     FallsShort = 3,
 }
 impl AttentionKind {
@@ -11747,10 +11747,11 @@ pub struct Forecast {
     /// The plays that the budget or the goal asks for. It is 0 if the campaign has neither.
     #[prost(uint64, tag = "8")]
     pub goal_plays: u64,
-    /// The largest goal that is likely to be delivered, with all other settings unchanged.
+    /// The largest goal that is likely to be delivered even if other campaigns later book what is suggested to them. It
+    /// has no further plays if one of the campaign's surfaces is sold out, which `gaps.warnings` then says.
     #[prost(uint64, tag = "9")]
     pub deliverable_plays: u64,
-    /// The largest budget that is likely to be delivered, in micros. It is 0 without a price.
+    /// The budget for that goal, in micros. It is 0 without a price.
     #[prost(uint64, tag = "10")]
     pub deliverable_micros: u64,
     /// The plays that an existing campaign has already delivered.
@@ -11791,7 +11792,8 @@ pub struct ForecastGaps {
     /// The number of tracks that were forecast like the older track.
     #[prost(uint64, tag = "7")]
     pub like_track_count: u64,
-    /// The same findings as sentences for people.
+    /// The same findings as sentences for people. They also name sold-out surfaces, and tracks that the owner both books
+    /// and opts in.
     #[prost(string, repeated, tag = "8")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -12026,7 +12028,7 @@ pub enum ForecastLimit {
     FrequencyCap = 8,
     /// The daily cap does not allow the budget within the flight.
     DailyCap = 9,
-    /// Other campaigns promote the same tracks, or fill the same slates.
+    /// Other campaigns or the owner's opt-in promote the same tracks, or other campaigns fill the same slates.
     Rivals = 10,
     /// The limit on listener cost keeps boosts low. For an opt-in, it may also be that no limit is set.
     ListenerCost = 11,

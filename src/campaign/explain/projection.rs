@@ -159,7 +159,7 @@ impl Delivery {
     fn further_plays(&self, left: f64, forecast: Option<Outlook>) -> Option<(Interval, Basis)> {
         let (plays, basis) = self.by_rate(left, forecast.map(|forecast| forecast.plays))?;
         match forecast {
-            Some(Outlook { plays: most, is_capped: true }) if most.expected < plays.expected => {
+            Some(Outlook { plays: most, is_capped: true, .. }) if most.expected < plays.expected => {
                 Some((plays.with(most, f64::min), Basis::Forecast))
             }
             _ => Some((plays, basis)),
@@ -188,8 +188,12 @@ impl Delivery {
             return Some((Interval { low, ..Interval::exactly(left) }, Basis::Pace));
         }
         let Some(forecast) = forecast else { return says_enough.then_some((own, Basis::Delivery)) };
-        // Plays that were forecast and did not come say as much as those that came.
-        let evidence = recent.max(forecast.expected * recent_ms / left_ms);
+        // Plays that were forecast and did not come say as much as those that came. A handful of plays may have come early
+        // by chance, so it counts only for as many as were forecast.
+        let mut evidence = forecast.expected * recent_ms / left_ms;
+        if recent >= PLAYS_ENOUGH {
+            evidence = evidence.max(recent);
+        }
         let weight = evidence / (evidence + forecast.worth());
         let basis = if weight < 0.5 { Basis::Forecast } else { Basis::Delivery };
         Some((own.with(forecast, |own, forecast| weight * own + (1.0 - weight) * forecast), basis))
@@ -220,6 +224,8 @@ pub struct Observed<'a> {
     pub hours: &'a [(u32, f64)],
     /// When a setting last changed that decides where the campaign may promote.
     pub edited_ms: u64,
+    /// The part of the time in which the campaign was paused. It ended no later than `edited_ms`.
+    pub paused_ms: f64,
 }
 
 impl Observed<'_> {
@@ -233,7 +239,7 @@ impl Observed<'_> {
         if split_ms <= from_ms {
             return (self.billed + self.awaited, week.mass(from_ms, now_ms));
         }
-        let early_ms = week.mass(from_ms, split_ms);
+        let early_ms = (week.mass(from_ms, split_ms) - self.paused_ms).max(0.0);
         let late_ms = week.mass(split_ms, now_ms);
         let of_late = self.hours.iter().filter(|(number, _)| u64::from(*number) >= hour);
         let late = of_late.map(|(_, plays)| plays).sum::<f64>() + if late_ms > 0.0 { self.awaited } else { 0.0 };
@@ -253,6 +259,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::forecast::Limit;
 
     const FLIGHT_MS: f64 = 28.0 * DAY_MS as f64;
 
@@ -268,7 +275,11 @@ mod tests {
     }
 
     fn offers(plays: f64) -> Option<Outlook> {
-        Some(Outlook { plays: Interval { low: 0.8 * plays, expected: plays, high: 1.25 * plays }, is_capped: false })
+        Some(Outlook {
+            plays: Interval { low: 0.8 * plays, expected: plays, high: 1.25 * plays },
+            is_capped: false,
+            limit: Limit::Traffic,
+        })
     }
 
     fn capped(plays: f64) -> Option<Outlook> {
@@ -302,6 +313,25 @@ mod tests {
             let projected = delivery.project(forecast).map(|(plays, basis)| (plays.expected.round() as u64, basis));
             assert_eq!(projected, expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_handful_of_early_plays_does_not_overturn_a_forecast() {
+        for plays in [1.0, 2.0, 5.0] {
+            let (projected, basis) = at(0.0001, plays).project(offers(360.0)).unwrap();
+            assert!(projected.expected < 500.0 && basis == Basis::Forecast, "{projected:?} after {plays} plays");
+        }
+    }
+
+    #[test]
+    fn a_pause_does_not_lower_the_rate() {
+        let time = 100 * DAY_MS..110 * DAY_MS;
+        let edited_ms = time.end;
+        let paused_ms = 9.0 * DAY_MS as f64;
+        let observed =
+            Observed { time, billed: 100.0, awaited: 0.0, planned: 1_000.0, hours: &[], edited_ms, paused_ms };
+        let (plays, ms) = observed.weighted(&Shape::flat());
+        assert_eq!((plays / ms * DAY_MS as f64).round(), 100.0);
     }
 
     #[test]
@@ -346,7 +376,15 @@ mod tests {
         {
             let hours = &[(109 * 24 + 5, last_day)][..];
             let billed = 900.0 + last_day;
-            let observed = Observed { time: from_ms..now_ms, billed, awaited: 0.0, planned: 1_000.0, hours, edited_ms };
+            let observed = Observed {
+                time: from_ms..now_ms,
+                billed,
+                awaited: 0.0,
+                planned: 1_000.0,
+                hours,
+                edited_ms,
+                paused_ms: 0.0,
+            };
             let (plays, ms) = observed.weighted(&Shape::flat());
             assert_eq!((plays / ms * DAY_MS as f64).round(), expected, "{last_day} plays");
         }
@@ -360,7 +398,8 @@ mod tests {
         let end_ms = 9 * DAY_MS;
         let left_ms = week.mass(time.end, end_ms);
         let hours = &[(3 * 24, 100.0)][..];
-        let observed = Observed { time, billed: 200.0, awaited: 0.0, planned: 900.0, hours, edited_ms: 0 };
+        let observed =
+            Observed { time, billed: 200.0, awaited: 0.0, planned: 900.0, hours, edited_ms: 0, paused_ms: 0.0 };
         let (recent, recent_ms) = observed.weighted(&week);
         let delivery = Delivery { most: 9_900.0, recent, recent_ms, left_ms, ..at(0.1, 200.0) };
         assert_eq!(delivery.project(None).map(|(plays, _)| plays.expected.round()), Some(2_200.0));

@@ -72,6 +72,8 @@ pub struct Campaign {
     pub like: Option<u64>,
     /// The plays that its budget still pays for. It can be infinite.
     pub goal_plays: f64,
+    /// For an edit, the plays that the budget still paid for before it.
+    pub booked_plays: f64,
     /// The plays that its daily cap still allows. It can be infinite.
     pub capped_plays: f64,
     /// Its frequency cap.
@@ -136,6 +138,7 @@ impl Campaign {
             opted_in: Vec::new(),
             like: None,
             goal_plays: plays(spec.budget_micros.saturating_sub(settled_micros)),
+            booked_plays: 0.0,
             capped_plays: if spec.daily_cap_micros == 0 { f64::INFINITY } else { plays(capped_micros) },
             frequency: FrequencyLimit::from(spec),
             window_used_ms,
@@ -166,7 +169,7 @@ pub struct Bystander {
 /// What a forecast is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// What campaigns would get and could get at most if they were booked, and what the others would lose.
+    /// What campaigns would get and which goals would stay sold if they were booked, and what the others would lose.
     Booking,
     /// What booked campaigns or an opt-in will get.
     Outlook,

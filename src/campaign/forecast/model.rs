@@ -1,11 +1,13 @@
 //! Turns settled markets into predictions, with their intervals and their limits.
 
+use std::collections::BTreeSet;
+
 use super::{
     campaign::{Campaign, Market, Question},
     evidence::Evidence,
     grid::TOP,
     solve::{Scenario, Solution, Solver, Standing},
-    supply::SAMPLES_MIN,
+    supply::{Lot, SAMPLES_MIN},
 };
 
 /// With fewer counted requests, the cluster has too little traffic to tell anything.
@@ -38,6 +40,8 @@ const LIMITING_REACH: f64 = 0.25;
 const BINDING_SHARE: f64 = 0.95;
 /// The model finds the bystanders' placements only to within this share, so a smaller loss counts as none.
 const RESPONSE_ERROR: f64 = 0.02;
+/// A surface is sold out when the booked campaigns use this part of its limits. The rest is not worth a booking.
+const SOLD_OUT_LOAD: f64 = 0.97;
 
 /// An expected amount with its 80 % interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -64,6 +68,8 @@ pub struct Outlook {
     pub plays: Interval,
     /// Whether the frequency cap takes away much of what the campaign could get otherwise.
     pub is_capped: bool,
+    /// What limits it.
+    pub limit: Limit,
 }
 
 /// What keeps a campaign from getting more plays. `andante.v1.ForecastLimit` describes each.
@@ -80,6 +86,8 @@ pub enum Limit {
     FrequencyCap,
     DailyCap,
     Rivals,
+    /// The owner's opt-in moves the tracks into their slates anyway.
+    OwnOptIn,
     ListenerCost,
     Blocked,
     NotRunning,
@@ -109,8 +117,11 @@ pub struct Prediction {
     pub limit: Limit,
     /// The plays that it could get without a goal. It is `None` with too little traffic.
     pub supply: Option<Interval>,
-    /// The largest goal that it is likely to deliver.
+    /// The largest goal that it is likely to deliver. For a booking, that goal also takes nothing that booked campaigns
+    /// were promised, and holds if others book theirs later.
     pub deliverable_plays: f64,
+    /// For a booking, the surfaces with its tracks that have no room for a further promise.
+    pub sold_out: Vec<String>,
     /// One entry for each of the tracks that it may promote.
     pub tracks: Vec<TrackPrediction>,
     is_capped: bool,
@@ -119,7 +130,7 @@ pub struct Prediction {
 impl Prediction {
     /// Its supply, as a projection needs it.
     pub fn outlook(&self) -> Option<Outlook> {
-        Some(Outlook { plays: self.supply?, is_capped: self.is_capped })
+        Some(Outlook { plays: self.supply?, is_capped: self.is_capped, limit: self.limit })
     }
 
     /// Replaces the supply of a `campaign` with a better estimate, and adapts all that follows from it.
@@ -128,7 +139,11 @@ impl Prediction {
         let supply = supply.up_to(campaign.capped_plays);
         let factor = supply.expected.min(campaign.goal_plays) / before.expected.min(campaign.goal_plays).max(1.0);
         self.tracks.iter_mut().for_each(|track| track.plays *= factor);
-        self.deliverable_plays = (self.deliverable_plays * supply.low / before.low.max(1.0)).floor();
+        let mut deliverable_plays = self.deliverable_plays * supply.low / before.low.max(1.0);
+        if !self.sold_out.is_empty() {
+            deliverable_plays = supply.low.min(campaign.booked_plays);
+        }
+        self.deliverable_plays = deliverable_plays.floor();
         self.limit = match self.limit {
             _ if supply.expected >= campaign.goal_plays => Limit::Budget,
             Limit::Budget => Limit::Traffic,
@@ -162,20 +177,19 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
     let has_others = market.campaigns.len() > market.asked || !market.bystanders.is_empty();
     let without = (is_booking && has_others).then(|| solver.solve(Scenario::Without, None, None));
     let with = solver.solve(Scenario::With, without.as_ref(), without.as_ref());
-    let is_paced = |(campaign, standing): (&Campaign, &Standing)| campaign.goal_plays < standing.plays;
-    let unlimited = (is_booking && asked.iter().zip(&with.standings).any(is_paced))
-        .then(|| solver.solve(Scenario::Unlimited, Some(&with), without.as_ref()));
 
     let has_traffic = evidence.samples() >= REQUESTS_MIN && evidence.observed_ms() >= OBSERVED_MIN_MS;
-    let prediction = |number: usize| {
-        let mut prediction = predict_one(&solver, &with, number, has_traffic);
-        if let Some(unlimited) = &unlimited {
-            let most = predict_one(&solver, unlimited, number, has_traffic).deliverable_plays;
-            prediction.deliverable_plays = most.max(prediction.deliverable_plays.min(asked[number].goal_plays.floor()));
-        }
-        prediction
-    };
-    let mut answer = Answer { predictions: (0..market.asked).map(prediction).collect(), ..Answer::default() };
+    let mut answer = Answer::default();
+    for number in 0..market.asked {
+        answer.predictions.push(predict_one(&solver, &with, number, has_traffic));
+    }
+    // A campaign that has the market to itself, and takes all that it can, already shows the most that it can be promised.
+    let is_paced = |(campaign, standing): (&Campaign, &Standing)| campaign.goal_plays < standing.plays;
+    let is_unhindered =
+        !has_others && market.cost_limits.is_empty() && !asked.iter().zip(&with.standings).any(is_paced);
+    if is_booking && has_traffic && !is_unhindered {
+        suggest_goals(&solver, &with, without.as_ref(), &mut answer.predictions);
+    }
     if let Some(without) = &without {
         let replaced = (market.asked..market.campaigns.len()).filter(|number| market.campaigns[*number].is_replaced);
         answer.unedited = replaced.map(|number| predict_one(&solver, without, number, has_traffic).outlook()).collect();
@@ -198,6 +212,40 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
     answer
 }
 
+/// Sets the goals that stay sold. Such a goal is what a campaign gets under the ceilings of full surfaces, as far as the
+/// limits have room for it. While all labels keep to these goals, no real ceiling falls below those ceilings.
+fn suggest_goals(solver: &Solver, with: &Solution, without: Option<&Solution>, predictions: &mut [Prediction]) {
+    let after = solver.solve(Scenario::FullWith, Some(with), without);
+    let mut booked_loads = vec![0.0; after.loads.len()];
+    if without.is_some() && after.loads.iter().any(|load| *load >= SOLD_OUT_LOAD) {
+        booked_loads = solver.solve(Scenario::FullWithout, without, without).loads;
+    }
+    for (number, prediction) in predictions.iter_mut().enumerate() {
+        if prediction.supply.is_none_or(|supply| supply.expected <= 0.0) {
+            continue;
+        }
+        // A campaign has one boost for all its surfaces, so the fullest of them decides.
+        let mut room = 1.0f64;
+        let mut sold_out = BTreeSet::new();
+        for &Lot { source, .. } in &solver.supplies[number].lots {
+            let booked_load = booked_loads[source];
+            if booked_load >= SOLD_OUT_LOAD {
+                room = 0.0;
+                sold_out.insert(&solver.sources[source].counted.surface);
+            } else if after.loads[source] > 1.0 {
+                room = room.min((1.0 - booked_load) / (after.loads[source] - booked_load));
+            }
+        }
+        assert!((0.0..=1.0).contains(&room), "the room is a share of the plays");
+        // An edit keeps what it has booked, because the booked load includes that.
+        let kept = prediction.deliverable_plays.min(solver.market.campaigns[number].booked_plays);
+        let when_full = predict_one(solver, &after, number, true).supply.unwrap_or_default();
+        let fitting = kept + room * (when_full.expected - kept);
+        prediction.deliverable_plays = fitting.min(when_full.low).max(kept).floor();
+        prediction.sold_out = sold_out.into_iter().cloned().collect();
+    }
+}
+
 fn bystander_loss(solver: &Solver, without: &Solution, with: &Solution) -> f64 {
     let market = solver.market;
     let yields = &solver.supplies[0].yields;
@@ -217,6 +265,8 @@ struct Sums {
     all: f64,
     within_cap: f64,
     under_ceilings: f64,
+    /// The plays that the owner's opt-in gives for free.
+    opted_in: f64,
     /// The samples behind the plays under the ceilings, and behind all candidates.
     samples: f64,
     all_samples: f64,
@@ -252,7 +302,7 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
     if stopped.is_some() || !is_known {
         let limit = stopped.unwrap_or(Limit::TooLittleTraffic);
         let supply = stopped.map(|_| Interval::default());
-        return Prediction { limit, supply, deliverable_plays: 0.0, tracks, is_capped: false };
+        return Prediction { limit, supply, deliverable_plays: 0.0, sold_out: Vec::new(), tracks, is_capped: false };
     }
 
     let mut sums = Sums::default();
@@ -263,6 +313,7 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
         let [all, within_cap, reached] = [TOP, cap, highest].map(|boost| f64::from(solver.alone.of(&one.bands, boost)));
         let billed = yielded.claimed * yielded.billable;
         sums.all += all * billed;
+        sums.opted_in += f64::from(one.opted_in) * billed;
         sums.within_cap += within_cap * billed;
         sums.under_ceilings += reached * billed;
         sums.samples += reached * f64::from(one.samples_each);
@@ -321,9 +372,18 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
     let limit = match shares.into_iter().min_by(|one, other| one.1.total_cmp(&other.1)) {
         _ if plays.expected >= campaign.goal_plays => Limit::Budget,
         _ if standing.plays > campaign.capped_plays => Limit::DailyCap,
+        // The opt-in takes the candidates that need the least boost, which makes the others look out of reach.
+        _ if ratio(sums.under_ceilings, sums.under_ceilings + sums.opted_in) < LIMITING_SHARE => Limit::OwnOptIn,
         Some((limit, share)) if share < LIMITING_SHARE => limit,
         _ => Limit::Traffic,
     };
     let is_capped = standing.within_frequency < LIMITING_SHARE;
-    Prediction { limit, supply: Some(plays), deliverable_plays: plays.low.floor(), tracks, is_capped }
+    Prediction {
+        limit,
+        supply: Some(plays),
+        deliverable_plays: plays.low.floor(),
+        sold_out: Vec::new(),
+        tracks,
+        is_capped,
+    }
 }

@@ -5,8 +5,9 @@
 
 use crate::{audience, history::sketch::Sketch, merge::chance, proto::RepeatSketch};
 
-/// The sums of a sketch. Its estimate then has an error of 9 %.
-const SUMS: usize = 256;
+/// The sums of a sketch. Its estimate then has an error of 2 %. It must be that small, because the listeners' loyalty is a
+/// quotient of two estimates, and its error shifts the forecasts of all capped campaigns in the same direction.
+const SUMS: usize = 4_096;
 /// Fewer equal pairs for each item cannot be told from that error.
 const PAIRS_MIN: f64 = 0.25;
 /// The highest standard deviation of the logarithm of the listeners' activity.
@@ -35,7 +36,15 @@ impl RepeatSketch {
         self.squares *= decay * decay;
     }
 
+    /// Whether it has another number of sums, as the sketches of version 0.8.0 do. It then cannot be added to ours.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.sums.len() != SUMS
+    }
+
     pub(super) fn pool(&mut self, other: &Self) {
+        if other.is_foreign() {
+            return;
+        }
         self.sums.iter_mut().zip(&other.sums).for_each(|(sum, other)| *sum += other);
         self.items += other.items;
         self.squares += other.squares;
@@ -177,7 +186,7 @@ mod tests {
             }
             let expected = placements * Listeners::fit(&sketches).within_cap(1, placements, 16_000.0);
             let ratio = expected / reached.len() as f64;
-            assert!((0.8..1.25).contains(&ratio), "{ratio} at a deviation of {deviation} and a taste of {taste}");
+            assert!((0.9..1.11).contains(&ratio), "{ratio} at a deviation of {deviation} and a taste of {taste}");
         }
     }
 }

@@ -196,6 +196,22 @@ impl Slate {
         Self { source, room, value, inside, outside: Vec::new(), bids: Vec::new(), probes: Vec::new() }
     }
 
+    /// The same request if this share of its tracks had campaigns. Bidder 0 has those in the slate, and bidder 1 the others.
+    pub(super) fn with_campaigns_for(&self, share: f32, seed: u64) -> Self {
+        let mut inside = Vec::new();
+        for (position, (value, _)) in (0..).zip(&self.inside) {
+            let holders = if draw(!seed, position) < share { vec![0] } else { Vec::new() };
+            inside.push((*value, holders));
+        }
+        let mut bids = Vec::new();
+        for candidate in 0..self.outside.len() as u32 {
+            if draw(seed, candidate.into()) < share {
+                bids.push(Bid { candidate, bidder: 1, spread: 1.0, draw: 0.0, is_assumed: false });
+            }
+        }
+        Self { inside, bids, outside: self.outside.clone(), probes: Vec::new(), ..*self }
+    }
+
     /// Plays the round of the paid campaigns, and with two `rounds` also that of the opt-ins. `protects` returns the first
     /// round in which a bidder's tracks are spared, and `boost` returns a bid's round and its boost.
     pub(super) fn play(

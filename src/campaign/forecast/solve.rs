@@ -3,6 +3,8 @@
 //! Each pass replays the sampled requests. Every campaign then moves its boost towards the one that delivers its goal, as
 //! its pacer would, and every ceiling moves towards its limit on listener cost.
 
+use std::cmp::Ordering;
+
 use super::{
     campaign::{Bidder, Campaign, Market, Question},
     evidence::{Evidence, History},
@@ -34,6 +36,15 @@ const CONTESTED_SHARE: f64 = 0.1;
 const CONTESTED_SHARE_WITHOUT_LIMIT: f64 = 0.02;
 /// A campaign's wins in the replay may exceed those that its goal needs by this many standard deviations.
 const CHANCE_DEVIATIONS: f32 = 3.0;
+/// The ceiling of a full surface is the one at which campaigns for this share of its candidates use up its limits. Labels
+/// book only about half of what they could get at that ceiling, so the surface has room for about twice as many
+/// campaigns. With a higher share, a market with few labels stays partly unsold. With a lower one, the first labels use up
+/// the limits on plays that cost listeners much.
+const FULL_SHARE: f32 = 0.15;
+/// A pacer does not know the coming requests, so it needs up to this multiple of the limits that the replay needs.
+const PACING_MARGIN: f64 = 1.25;
+/// This many bisections find the boost of a full surface to within 2 %.
+const FULL_BISECTIONS: usize = 10;
 
 /// Who takes part.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,8 +53,10 @@ pub(super) enum Scenario {
     Without,
     /// The asked campaigns too, in place of their old versions.
     With,
-    /// The same, but the asked campaigns have no goals.
-    Unlimited,
+    /// The campaigns that are booked today, under the ceilings of full surfaces.
+    FullWithout,
+    /// The asked campaigns too, without their goals. The booked campaigns go first for any track that they share.
+    FullWith,
 }
 
 /// What one campaign gets in a settled market.
@@ -65,6 +78,8 @@ pub(super) struct Solution {
     pub(super) reaches: Vec<Reach>,
     /// The placements for each request of the bystanders that can raise their boosts, and of those that cannot.
     pub(super) bystanders: [f64; 2],
+    /// For each source, the part of its surface's limits that paced campaigns would use. It is 0 without limits.
+    pub(super) loads: Vec<f64>,
     state: State,
 }
 
@@ -98,6 +113,7 @@ impl Dial {
 
 /// The boosts and ceilings of one pass.
 struct State {
+    scenario: Scenario,
     /// For each bidder, whether it takes part, its boost, and the share of its bids that its frequency cap and its
     /// goal allow.
     is_present: Vec<bool>,
@@ -122,6 +138,22 @@ struct Taken {
 }
 
 impl Taken {
+    fn add(&mut self, played: &Played, weight: f64) {
+        self.slates += weight;
+        self.exposed += weight * f64::from(played.exposed);
+        for round in 0..2 {
+            self.costs[round] += weight * f64::from(played.costs[round]);
+            self.displaced[round] += weight * f64::from(played.displaced[round]);
+        }
+    }
+
+    /// The part of the tighter limit that paid campaigns have used.
+    fn paid_load(&self, limits: Option<Limits>) -> f64 {
+        let Some(limits) = limits.filter(|_| self.slates > 0.0) else { return 0.0 };
+        let [of_cost, of_share] = self.loads(limits);
+        of_cost[0].max(of_share[0])
+    }
+
     /// For each of the two limits, the part of it that each round has used.
     fn loads(&self, limits: Limits) -> [[f64; 2]; 2] {
         let displaceable = limits.displaced_share * self.exposed;
@@ -205,11 +237,12 @@ impl<'a> Solver<'a> {
     pub(super) fn solve(&self, scenario: Scenario, similar: Option<&Solution>, earlier: Option<&Solution>) -> Solution {
         let Market { asked, campaigns, bystanders, .. } = self.market;
         let is_present = |number: usize| match scenario {
-            Scenario::Without => number >= *asked,
+            Scenario::Without | Scenario::FullWithout => number >= *asked,
             _ => !campaigns.get(number).is_some_and(|campaign| campaign.is_replaced),
         };
         let boosts = bystanders.iter().map(|bystander| (bystander.boost as f32).min(TOP));
         let mut state = State {
+            scenario,
             is_present: (0..self.bidders.len()).map(is_present).collect(),
             boosts: campaigns.iter().map(|_| 0.0).chain(boosts).collect(),
             allowed: vec![1.0; self.bidders.len()],
@@ -221,24 +254,65 @@ impl<'a> Solver<'a> {
             state.allowed.clone_from(&similar.allowed);
             state.ceilings = similar.ceilings.iter().map(|dials| dials.map(|dial| Dial::at(dial.value))).collect();
         }
+        let is_full = matches!(scenario, Scenario::FullWithout | Scenario::FullWith);
+        if is_full {
+            for (surface, [of_paid, _]) in state.ceilings.iter_mut().enumerate() {
+                *of_paid = Dial::at(self.full_ceiling(surface));
+            }
+        }
         let is_large = self.supplies.iter().map(|supply| supply.lots.len()).sum::<usize>() > LARGE.0;
         let mut passes = 0;
         let passes_max = if is_large { LARGE.1 } else { PASSES_MAX };
         loop {
             let pass = self.pass(&state);
-            let (standings, mut moved) = self.pace(scenario, &pass, &mut state);
+            let (standings, mut moved) = self.pace(&pass, &mut state);
             moved = moved.max(self.throttle_bystanders(&pass, &mut state));
             if passes > 0 {
-                moved = moved.max(self.steer(&pass, &mut state));
+                if !is_full {
+                    moved = moved.max(self.steer(&pass, &mut state));
+                }
                 if let Some(earlier) = earlier.filter(|earlier| earlier.bystanders[0] > 0.0) {
                     moved = moved.max(state.response.turn(earlier.bystanders[0], pass.bystanders[0], (1.0, 10.0)));
                 }
             }
             passes += 1;
             if passes > 2 && moved < SETTLED || passes == passes_max {
-                return Solution { standings, reaches: pass.reaches, bystanders: pass.bystanders, state };
+                let mut loads = Vec::new();
+                for &(surface, limits) in &self.surfaces {
+                    loads.push(PACING_MARGIN * pass.surfaces[surface].paid_load(limits));
+                }
+                return Solution { standings, reaches: pass.reaches, bystanders: pass.bystanders, loads, state };
             }
         }
+    }
+
+    /// The ceiling at which a surface meets its limits when it is full. It depends only on the requests, so every label
+    /// gets the same one, whenever it asks.
+    fn full_ceiling(&self, surface: usize) -> f32 {
+        let limits = self.surfaces[surface].1;
+        let mut slates = Vec::new();
+        for (seed, slate) in (0..).zip(&self.replay.slates) {
+            if limits.is_some() && self.surfaces[slate.source].0 == surface {
+                slates.push(slate.with_campaigns_for(FULL_SHARE, seed));
+            }
+        }
+        let mut played = Played::default();
+        let mut low = LOWEST;
+        let mut high = OPEN;
+        for _ in 0..FULL_BISECTIONS {
+            let ceiling = (low * high).sqrt();
+            let mut taken = Taken::default();
+            for slate in &slates {
+                slate.play(1, |_| 1, |_| (1, ceiling), &mut played);
+                taken.add(&played, self.sources[slate.source].slate_weight());
+            }
+            if taken.paid_load(limits) > 1.0 {
+                high = ceiling;
+            } else {
+                low = ceiling;
+            }
+        }
+        high
     }
 
     /// What a bidder's ceiling and cap leave of a boost in a source. The `spread` applies between the two.
@@ -282,12 +356,11 @@ impl<'a> Solver<'a> {
         let mut needs = vec![Needs::NONE; self.sources.len()];
         let mut played = Played::default();
         for slate in &self.replay.slates {
-            let source = &self.sources[slate.source];
             let limited = |bid: &Bid, boost: f32| self.limited(state, (bid.bidder, slate.source), boost, bid.spread);
             let protects = |bidder: usize| protects(bidder, &slate.bids);
             slate.play(rounds, protects, |bid| (round(bid.bidder), limited(bid, wanted(bid))), &mut played);
             slate.probe(&played, &mut needs[slate.source]);
-            let weight = source.share / source.counted.slates.len() as f64;
+            let weight = self.sources[slate.source].slate_weight();
             for bid in &slate.bids {
                 let needed = slate.needed_by(bid, &played);
                 if bid.bidder < campaigns {
@@ -305,12 +378,7 @@ impl<'a> Solver<'a> {
                 }
             }
             let taken = &mut pass.surfaces[self.surfaces[slate.source].0];
-            taken.slates += weight;
-            taken.exposed += weight * f64::from(played.exposed);
-            for round in 0..2 {
-                taken.costs[round] += weight * f64::from(played.costs[round]);
-                taken.displaced[round] += weight * f64::from(played.displaced[round]);
-            }
+            taken.add(&played, weight);
             for bid in played.winners.iter().map(|(_, at)| &slate.bids[*at]) {
                 let boost = (NEED_MARGIN * slate.needed_by(bid, &played) / bid.spread).min(wanted(bid));
                 taken.highest = taken.highest.max(boost / self.prices[bid.bidder]);
@@ -326,7 +394,7 @@ impl<'a> Solver<'a> {
             let Some(limits) = self.surfaces[surface].1.filter(|_| taken.slates > 0.0) else { continue };
             let [of_cost, of_share] = taken.loads(limits);
             let [of_paid, of_opt_ins] = &mut state.ceilings[surface];
-            let paid = of_cost[0].max(of_share[0]);
+            let paid = taken.paid_load(Some(limits));
             if paid > 1.0 {
                 of_paid.value = of_paid.value.min(taken.highest);
             }
@@ -342,7 +410,7 @@ impl<'a> Solver<'a> {
     }
 
     /// Moves the campaigns' boosts. Returns what each campaign gets in this pass, and the largest change.
-    fn pace(&self, scenario: Scenario, pass: &Pass, state: &mut State) -> (Vec<Standing>, f32) {
+    fn pace(&self, pass: &Pass, state: &mut State) -> (Vec<Standing>, f32) {
         let mut standings = Vec::new();
         let mut moved = 0.0f32;
         for (number, campaign) in self.market.campaigns.iter().enumerate() {
@@ -351,7 +419,7 @@ impl<'a> Solver<'a> {
                 continue;
             }
             let (mut standing, curve) = self.standing(number, pass, state);
-            let has_goal = scenario != Scenario::Unlimited || number >= self.market.asked;
+            let has_goal = state.scenario != Scenario::FullWith || number >= self.market.asked;
             let goal = campaign.capped_plays.min(if has_goal { campaign.goal_plays } else { f64::INFINITY });
             let top = (2.0 * campaign.bidder.boost_cap as f32).min(TOP);
             let wanted = boost_for(&curve, goal as f32).unwrap_or(top).clamp(LOWEST, top);
@@ -439,18 +507,30 @@ impl<'a> Solver<'a> {
         allowed / placements
     }
 
+    /// Whether a rival goes before a campaign for a track that both have.
+    fn precedence(&self, rival: usize, number: usize, scenario: Scenario) -> Ordering {
+        let is_booked = |number: usize| number >= self.market.asked;
+        if scenario == Scenario::FullWith && is_booked(rival) != is_booked(number) {
+            return is_booked(rival).cmp(&is_booked(number));
+        }
+        self.bidders[rival].price_micros.cmp(&self.bidders[number].price_micros)
+    }
+
     /// For each step, the share of a lot's candidates that its rivals leave. A higher price wins wherever its boost is
     /// enough, and equal prices share.
     fn left_by_rivals(&self, number: usize, lot: &Lot, state: &State) -> [f32; STEPS] {
         let mut left = [1.0f32; STEPS];
         let mut equals = [0.0f32; STEPS];
         for &(rival, share) in lot.rivals.iter().filter(|(rival, _)| state.is_present[*rival]) {
+            let precedence = self.precedence(rival, number, state.scenario);
+            if precedence == Ordering::Less {
+                continue;
+            }
             let end = position(self.limited(state, (rival, lot.source), state.boosts[rival], 1.0));
             let share = share * state.allowed[rival] * self.replay.above_floor[rival] as f32;
-            let is_equal = self.bidders[rival].price_micros == self.bidders[number].price_micros;
             for (step, (left, equals)) in left.iter_mut().zip(&mut equals).enumerate().take(end.ceil() as usize) {
                 let bids = share * (end - step as f32).min(1.0);
-                if is_equal {
+                if precedence == Ordering::Equal {
                     *equals += bids;
                 } else {
                     *left *= 1.0 - bids.min(1.0);

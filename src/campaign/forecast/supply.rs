@@ -39,6 +39,11 @@ impl<'a> Source<'a> {
         evidence.sources.iter().map(source).collect()
     }
 
+    /// The share of all requests that each of its sampled slates stands for.
+    pub(super) fn slate_weight(&self) -> f64 {
+        self.share / self.counted.slates.len() as f64
+    }
+
     /// The weight of the requests from the markets that all these bidders have.
     fn weight_for(&self, bidders: &[&Bidder]) -> f64 {
         let is_shared = |market: u32| bidders.iter().all(|bidder| bidder.has_market(market as u16));
@@ -62,6 +67,8 @@ pub(super) struct TrackSupply {
     pub(super) source: usize,
     pub(super) bands: Bands,
     pub(super) organic: f32,
+    /// Those of the organic candidates that only the owner's opt-in moves into their slates.
+    pub(super) opted_in: f32,
     /// The samples behind each expected candidate.
     pub(super) samples_each: f32,
     pub(super) lag_ms: f32,
@@ -128,6 +135,7 @@ impl Supply {
                 let moved = *candidates * at(curve, position(*ceiling as f32));
                 *candidates -= moved;
                 one.organic += moved;
+                one.opted_in += moved;
             }
         }
     }
@@ -162,6 +170,7 @@ impl Supply {
                         source,
                         bands: std::array::from_fn(count),
                         organic: count(ORGANIC),
+                        opted_in: 0.0,
                         samples_each: (level.samples / level.count) as f32,
                         lag_ms: level.lag_ms as f32,
                     });
@@ -214,11 +223,7 @@ fn rivals(market: &Market, number: usize, holders: &[usize], source: &Source) ->
     let rival = |&other: &usize| {
         let rival = &market.campaigns[other].bidder;
         let shared_ms = own.end_ms.min(rival.end_ms).saturating_sub(own.start_ms.max(rival.start_ms));
-        if other == number
-            || shared_ms == 0
-            || rival.price_micros < own.price_micros
-            || !rival.has_surface(source.surface)
-        {
+        if other == number || shared_ms == 0 || !rival.has_surface(source.surface) {
             return None;
         }
         let mut share = shared_ms as f64 / (own.end_ms - own.start_ms) as f64;

@@ -651,3 +651,62 @@ fn a_busy_node_counts_a_bounded_number_of_candidates_in_each_second() {
     assert!((3_500..4_500).contains(&(counted / 20)), "{counted}");
     assert!((weights / 200_000.0 - 1.0).abs() < 0.06, "{weights}");
 }
+
+#[test]
+fn labels_that_book_their_suggestions_in_turn_all_get_them_until_the_surface_is_sold_out() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SLATE);
+    let evidence = world.evidence();
+    let mut market = world.market(Vec::new());
+    market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.01, displaced_share: 0.25 });
+    market.asked = 1;
+    let mut sold_out = 0;
+    for label in 0..16 {
+        market.campaigns.insert(0, world.campaign((label..TRACKS).step_by(20), 4_000));
+        let prediction = predict(&evidence, &market).predictions.remove(0);
+        market.campaigns[0].goal_plays = 0.8 * prediction.deliverable_plays;
+        if !prediction.sold_out.is_empty() {
+            assert_eq!((prediction.deliverable_plays, &prediction.sold_out[..]), (0.0, &["radio".to_owned()][..]));
+            assert!(expected(&prediction) > 100.0, "a label that books anyway is told what to expect");
+            market.campaigns.remove(0);
+            sold_out += 1;
+        }
+    }
+    assert!((1..=10).contains(&sold_out), "{sold_out} labels were turned away");
+
+    // An edit keeps its promise on a surface that is sold out, and is offered no more.
+    let booked = Campaign { is_replaced: true, ..market.campaigns[0].clone() };
+    let mut edit = market.clone();
+    edit.campaigns[0].booked_plays = booked.goal_plays;
+    edit.campaigns[0].goal_plays *= 2.0;
+    edit.campaigns.push(booked);
+    assert_eq!(predict(&evidence, &edit).predictions[0].deliverable_plays, edit.campaigns[0].booked_plays.floor());
+
+    let all = Market { question: Question::Outlook, asked: market.campaigns.len(), ..market };
+    for (campaign, prediction) in all.campaigns.iter().zip(predict(&evidence, &all).predictions) {
+        assert!(expected(&prediction) >= campaign.goal_plays, "{prediction:?} of {}", campaign.goal_plays);
+    }
+}
+
+#[test]
+fn a_suggestion_leaves_a_cheaper_rival_what_it_has_booked() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SLATE);
+    let evidence = world.evidence();
+    let usual = world.campaign(0..3, 4_000);
+    let alone = predict(&evidence, &world.market(vec![usual.clone()])).predictions.remove(0);
+    let dear = Campaign { bidder: Bidder { price_micros: 2_000, ..usual.bidder.clone() }, ..usual.clone() };
+    let rival = Campaign { goal_plays: 0.4 * expected(&alone), ..usual };
+    let answer = predict(&evidence, &Market { asked: 1, ..world.market(vec![dear, rival]) });
+    assert_near(answer.predictions[0].deliverable_plays, 0.6 * alone.deliverable_plays, 0.1);
+}
+
+#[test]
+fn counts_with_the_smaller_sketches_of_an_earlier_release_keep_all_but_those() {
+    let mut world = World::new(20, 0.0);
+    world.count(100, SLATE);
+    let mut stored = world.nodes[0].stored();
+    stored.listeners.as_mut().expect("it has counted").sums.truncate(256);
+    let restored = Counts::restore(stored.clone(), 10_000, world.now_ms).expect("has this form").stored();
+    assert_eq!((restored.listeners, restored.candidates, restored.windows), (None, None, stored.windows));
+}

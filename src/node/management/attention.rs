@@ -1,11 +1,15 @@
-//! Finds the campaigns that need attention.
+//! Judges each campaign by its projection, and finds the campaigns that need attention.
 //!
-//! A read judges a campaign from its present state, so an edit shows at once. Each leader also goes through its campaigns
-//! in the background. It remembers which ones are flagged, because a flag outlasts its threshold, and it projects those
-//! that may fall short. The flags are not stored, so a new leader finds them again. Each round also adds up the
-//! budgets, and what will stay unspent of them.
+//! A campaign's leader keeps one judgement of it. Lists, metrics, the explanation and the checklist all read that judgement,
+//! so they cannot disagree. A round in the background renews it, and so does each request for the checklist. Judgements are
+//! not stored, so a new leader makes them again. Each round also adds up the budgets, and what will stay unspent of them.
 
-use std::{collections::BTreeMap, pin::pin, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    sync::Arc,
+};
 
 use andante_actor::{
     cell::HolderState,
@@ -20,7 +24,7 @@ use andante_campaign::{
     book::CampaignState,
     explain::{
         LostReason,
-        attention::{can_judge, is_short},
+        attention::{can_judge, falls_short, is_far_behind},
         projection::{Basis, Delivery},
     },
     forecast::{Interval, Outlook},
@@ -35,8 +39,8 @@ use tokio::time::{Duration, Instant};
 
 use super::{
     Campaigns, Diagnoses, ListFilter,
-    cause::{describe, main_hindrance, whole},
-    projection::{Progress, most_plays, plays},
+    cause::{Lag, whole},
+    projection::{Progress, in_micros, is_at_cap, most_plays, plays},
     scan::{Scan, phase},
 };
 use crate::{Management, chores::Chore, reports::explanation::why_blocked, stalls::Stalls};
@@ -47,44 +51,74 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// is left out.
 const ROUND_EVERY: Duration = Duration::from_secs(10);
 const ROUND_EVERY_PER_CAMPAIGN: Duration = Duration::from_millis(1);
-/// A changed campaign is projected in the next round, and the others at this interval. Each time, all nodes are asked.
-const PROJECT_EVERY_MS: u64 = 300_000;
-/// A round projects campaigns up to these limits. The next round continues after them.
-const PROJECTED_MAX: usize = 500;
-const PROJECTED_TRACKS_MAX: usize = 20_000;
+/// A changed campaign is forecast in the next round, and the others at this interval. Each time, all nodes are asked.
+const FORECAST_EVERY_MS: u64 = 300_000;
+/// A checklist gets a new forecast if the latest one is older than this.
+const FORECAST_FRESH_MS: u64 = 5_000;
+/// A round forecasts campaigns up to these limits. The next round continues after them.
+const FORECAST_MAX: usize = 500;
+const FORECAST_TRACKS_MAX: usize = 20_000;
 const FORECAST_WAIT: Duration = Duration::from_secs(10);
-/// A running campaign that has delivered this share of its plan is not projected.
+/// A campaign that has delivered this share of its plan, and is not flagged, keeps its judgement until its next forecast.
 const ON_PLAN_SHARE: f64 = 0.98;
+/// The explanation of a campaign that nothing blocks now, but that has lost too much.
+const TOO_LATE: &str = "nothing blocks the campaign now, but it is not expected to catch up with its plan";
 
 /// Why a campaign needs attention.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Trouble {
     Blocked(&'static str),
     Quarantined,
-    /// It has delivered this share of its plan.
+    /// It has no projection, and has delivered this share of its plan.
     Behind(f64),
     /// Its daily cap allows this share of its budget.
     LowCap(f64),
-    /// This revision of it was projected to fall short, with this forecast of its plays in each millisecond.
-    Short(u64, Option<Outlook>),
+    /// It is projected to deliver this share of its budget.
+    Short {
+        share: f64,
+        is_far_behind: bool,
+    },
 }
 
-/// The flagged campaigns of the shards that this node leads, by their [`id`].
+/// Where the latest judgement sees a campaign end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Course {
+    Unknown,
+    Delivers,
+    FallsShort,
+}
+
+/// The leader's latest judgement of one revision of a campaign.
+#[derive(Debug, Clone, Copy)]
+struct Judgement {
+    revision: u64,
+    /// The latest forecast of its plays in each millisecond, and when that was made.
+    offered_per_ms: Option<Outlook>,
+    forecast_ms: u64,
+    /// The projected spend, if it is known.
+    projected_micros: Option<u64>,
+    /// What follows from that projection.
+    trouble: Option<Trouble>,
+}
+
+/// The judgements of the campaigns in the shards that this node leads, by their [`id`].
 #[derive(Debug, Default)]
 pub(super) struct Flags {
-    troubles: RwLock<BTreeMap<(ShardId, u64, u32), Trouble>>,
+    judgements: RwLock<BTreeMap<(ShardId, u64, u32), Judgement>>,
+    /// The shard and the kind of trouble of each campaign that the latest round has flagged.
+    flagged: Mutex<Vec<(ShardId, AttentionKind)>>,
     /// What all campaigns of these shards should deliver, as of the same round.
     pub(super) due: Mutex<DuePlays>,
 }
 
-/// Which campaigns the earlier rounds have projected.
+/// Which campaigns the earlier rounds have forecast.
 #[derive(Debug, Default)]
 struct Projected {
     /// When the latest round began.
     round_ms: u64,
-    /// When the latest round began that also projected unchanged campaigns.
+    /// When the latest round began that forecast the last of the unchanged campaigns.
     all_ms: u64,
-    /// The name after which that round had to stop. It is empty if the round got through.
+    /// The name after which the next round goes on with those campaigns. It is empty once all are forecast.
     after: String,
 }
 
@@ -96,35 +130,67 @@ impl Trouble {
     fn kind(self) -> AttentionKind {
         match self {
             Self::Blocked(_) | Self::Quarantined => AttentionKind::Blocked,
-            Self::Behind(_) => AttentionKind::Behind,
-            Self::LowCap(_) | Self::Short(..) => AttentionKind::FallsShort,
+            Self::Behind(_) | Self::Short { is_far_behind: true, .. } => AttentionKind::Behind,
+            Self::LowCap(_) | Self::Short { .. } => AttentionKind::FallsShort,
+        }
+    }
+}
+
+impl Course {
+    /// Replaces an actor's explanation that contradicts the projection. The actor knows only the last minutes.
+    pub(super) fn reconcile(self, explanation: Cow<'static, str>) -> Cow<'static, str> {
+        use LostReason::*;
+        let shortages = [
+            RelevanceFloor,
+            ListenerCost,
+            Organic,
+            BoostCap,
+            FrequencyCap,
+            ListenerLimit,
+            SharedTrack,
+            PromotedShare,
+            NotClaimed,
+            LittleTraffic,
+        ];
+        match self {
+            Self::Delivers if shortages.map(LostReason::text).contains(&&*explanation) => CatchingUp.text().into(),
+            Self::FallsShort if explanation == CatchingUp.text() => TOO_LATE.into(),
+            _ => explanation,
         }
     }
 }
 
 impl Flags {
     fn count(&self, kind: AttentionKind) -> usize {
-        self.troubles.read().values().filter(|trouble| trouble.kind() == kind).count()
+        self.flagged.lock().iter().filter(|(_, flagged)| *flagged == kind).count()
+    }
+
+    /// The judgement of a campaign's present revision.
+    fn of(&self, campaign: &CampaignState, shard: &Shard) -> Option<Judgement> {
+        let judgement = *self.judgements.read().get(&id(shard, campaign))?;
+        (judgement.revision == campaign.revision).then_some(judgement)
     }
 }
 
 /// Whether a campaign can need attention at all.
-fn is_watched(campaign: &CampaignState, now_ms: u64) -> bool {
+pub(super) fn is_watched(campaign: &CampaignState, now_ms: u64) -> bool {
     matches!(phase(campaign, now_ms), CampaignPhase::Scheduled | CampaignPhase::Running)
         && campaign.spec.goal() != Goal::OptIn
 }
 
-fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> bool {
+pub(super) fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> bool {
     let from_ms = Settings::from(campaign).plan_starts_ms();
     now_ms > from_ms && can_judge(now_ms - from_ms, campaign.spec.end_ms - from_ms, is_urgent)
 }
 
-/// Whether a campaign that is not flagged is worth a projection, because it lags or has hardly begun.
-fn may_fall_short(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> bool {
-    is_watched(campaign, now_ms) && {
-        let Progress { billed, awaited, planned, .. } = Progress::of(campaign, shard, now_ms);
-        billed + awaited < ON_PLAN_SHARE * planned || !has_run_enough(campaign, false, now_ms)
+/// The share of its plan that a campaign has delivered, if it is far behind. Awaited plays count as delivered.
+fn share_if_far_behind(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<f64> {
+    let Progress { billed, awaited, planned, before, .. } = Progress::of(campaign, shard, now_ms);
+    let delivered = billed + awaited - before;
+    if is_far_behind(delivered, planned - before) && has_run_enough(campaign, delivered < 1.0, now_ms) {
+        return Some((billed + awaited) / planned);
     }
+    None
 }
 
 fn scaled(outlook: Outlook, factor: f64) -> Outlook {
@@ -132,22 +198,68 @@ fn scaled(outlook: Outlook, factor: f64) -> Outlook {
     Outlook { plays: Interval { low: low * factor, expected: expected * factor, high: high * factor }, ..outlook }
 }
 
-/// The share of its budget that a campaign is projected to deliver, with the basis of that, if it falls short. The outer
-/// result is `None` without a projection.
-fn shortfall(
-    campaign: &CampaignState,
-    delivery: &Delivery,
-    offered_per_ms: Option<Outlook>,
-    was_short: bool,
-) -> Option<Option<(f64, Basis)>> {
-    let (at_end, basis) = delivery.project(offered_per_ms.map(|plays| scaled(plays, delivery.left_ms)))?;
-    let budget = plays(campaign, campaign.spec.budget_micros);
-    Some(
-        is_short(at_end.expected.midpoint(at_end.high), budget, was_short).then_some((at_end.expected / budget, basis)),
-    )
-}
-
 impl Campaigns {
+    /// Projects a watched campaign from its present delivery, and keeps the judgement. Without a new forecast of the plays
+    /// that are `offered`, the latest one stands in.
+    pub(super) fn judge(
+        &self,
+        campaign: &CampaignState,
+        shard: &Shard,
+        offered: Option<Outlook>,
+        now_ms: u64,
+    ) -> (Delivery, Option<(Interval, Basis)>) {
+        let delivery = self.delivery(campaign, shard, now_ms);
+        let earlier = self.flags.of(campaign, shard);
+        let mut judgement = Judgement {
+            revision: campaign.revision,
+            offered_per_ms: earlier.and_then(|earlier| earlier.offered_per_ms),
+            forecast_ms: earlier.map_or(0, |earlier| earlier.forecast_ms),
+            projected_micros: None,
+            trouble: None,
+        };
+        // The forecast of a stopped campaign would be wrong as soon as the block is lifted.
+        if let Some(offered) = offered.filter(|_| !delivery.is_stopped) {
+            judgement.offered_per_ms = Some(scaled(offered, 1.0 / delivery.left_ms.max(1.0)));
+            judgement.forecast_ms = now_ms;
+        }
+        let projected = delivery.project(judgement.offered_per_ms.map(|offered| scaled(offered, delivery.left_ms)));
+        if let Some((at_end, _)) = projected.filter(|_| !delivery.is_stopped) {
+            let budget_micros = campaign.spec.budget_micros;
+            let projected_micros = in_micros(campaign, &delivery, at_end.expected);
+            let was_flagged = earlier.is_some_and(|earlier| earlier.trouble.is_some());
+            if falls_short(plays(campaign, projected_micros), plays(campaign, budget_micros), was_flagged) {
+                let share = projected_micros as f64 / budget_micros as f64;
+                judgement.trouble = Some(if is_at_cap(campaign, &delivery, at_end) {
+                    Trouble::LowCap(share)
+                } else {
+                    Trouble::Short { share, is_far_behind: share_if_far_behind(campaign, shard, now_ms).is_some() }
+                });
+            }
+            judgement.projected_micros = Some(projected_micros);
+        }
+        if shard.role() == Role::Leading {
+            self.flags.judgements.write().insert(id(shard, campaign), judgement);
+        }
+        (delivery, projected)
+    }
+
+    /// Whether a campaign's checklist is worth a new forecast.
+    pub(super) fn needs_forecast(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> bool {
+        let forecast_ms = self.flags.of(campaign, shard).map_or(0, |judgement| judgement.forecast_ms);
+        is_watched(campaign, now_ms)
+            && why_blocked(&campaign.spec, &campaign.bars, &self.blocked).is_none()
+            && now_ms.abs_diff(forecast_ms) > FORECAST_FRESH_MS
+    }
+
+    /// Where a campaign of the local replica will end.
+    pub(super) fn course(&self, campaign: &CampaignState, shard: &Shard) -> Course {
+        match self.flags.of(campaign, shard) {
+            Some(Judgement { trouble: Some(_), .. }) => Course::FallsShort,
+            Some(Judgement { projected_micros: Some(_), .. }) => Course::Delivers,
+            _ => Course::Unknown,
+        }
+    }
+
     /// Why a campaign of the local replica needs attention. This reads neither its history nor the forecast.
     pub(super) fn trouble(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Trouble> {
         if !is_watched(campaign, now_ms) {
@@ -159,68 +271,51 @@ impl Campaigns {
         if shard.cell(campaign.key).is_some_and(|cell| cell.state() == HolderState::Quarantined) {
             return Some(Trouble::Quarantined);
         }
-        let flag = self.flags.troubles.read().get(&id(shard, campaign)).copied();
-        let Progress { billed, awaited, planned, before, .. } = Progress::of(campaign, shard, now_ms);
-        let delivered = billed + awaited - before;
-        let was_behind = matches!(flag, Some(Trouble::Behind(_)));
-        if is_short(delivered, planned - before, was_behind)
-            && has_run_enough(campaign, was_behind || delivered < 1.0, now_ms)
-        {
-            return Some(Trouble::Behind(billed / planned));
+        if let Some(Judgement { projected_micros: Some(_), trouble, .. }) = self.flags.of(campaign, shard) {
+            return trouble;
+        }
+        // Without a projection, only the plan and the daily cap can tell.
+        if let Some(share) = share_if_far_behind(campaign, shard, now_ms) {
+            return Some(Trouble::Behind(share));
         }
         let most = most_plays(campaign, shard, now_ms);
         let budget = plays(campaign, campaign.spec.budget_micros);
-        if is_short(most, budget, matches!(flag, Some(Trouble::LowCap(_)))) {
-            return Some(Trouble::LowCap(most / budget));
-        }
-        flag.filter(|flag| matches!(flag, Trouble::Short(revision, _) if *revision == campaign.revision))
+        falls_short(most, budget, false).then_some(Trouble::LowCap(most / budget))
     }
 
     /// The money that a watched campaign is projected to leave unspent.
-    fn unspent_micros(&self, campaign: &CampaignState, shard: &Shard, trouble: Option<Trouble>, now_ms: u64) -> u64 {
-        if trouble.is_none() && !(has_run_enough(campaign, false, now_ms) && may_fall_short(campaign, shard, now_ms)) {
-            return 0;
-        }
-        let delivery = self.delivery(campaign, shard, now_ms);
-        let offered = match trouble {
-            Some(Trouble::Short(_, offered)) => offered.map(|plays| scaled(plays, delivery.left_ms)),
-            _ => None,
-        };
-        let expected = delivery.project(offered).map_or(delivery.most, |(at_end, _)| at_end.expected);
+    fn unspent_micros(&self, campaign: &CampaignState, shard: &Shard, trouble: Option<Trouble>) -> u64 {
         let spec = &campaign.spec;
-        spec.money(spec.budget_micros.saturating_sub((expected.round() as u64).saturating_mul(spec.price_micros)))
+        let projected_micros = self.flags.of(campaign, shard).and_then(|judgement| judgement.projected_micros);
+        let spent_micros = match trouble {
+            Some(Trouble::Blocked(_)) => campaign.ledger.settled_micros(),
+            Some(Trouble::LowCap(share)) => (share * spec.budget_micros as f64).round() as u64,
+            _ => projected_micros.unwrap_or(spec.budget_micros),
+        };
+        spec.money(spec.budget_micros.saturating_sub(spent_micros))
     }
 
     /// A campaign's trouble in words.
     pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
         let trouble = self.trouble(campaign, shard, now_ms)?;
         let whole = whole(campaign);
-        let share = percent::<0>;
-        let hindrance = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
-        // Too little time has passed to find the main cause, so the obstacle that `explain` names stands in.
-        let present = || shard.cell(campaign.key)?.status().diagnosis.first();
-        let is_of_traffic = |reason: &LostReason| matches!(reason, LostReason::NoTraffic | LostReason::LittleTraffic);
-        let hindrance = hindrance.or_else(|| present().filter(|reason| !is_of_traffic(reason)));
-        let hindrance = hindrance.map(|reason| describe(reason, &campaign.spec));
-        let cause = || hindrance.map_or_else(String::new, |(_, cause)| format!(" The main cause is {cause}."));
-        let advice = match trouble {
-            Trouble::Blocked(_) | Trouble::Quarantined => "",
-            Trouble::LowCap(_) => advice::CAP_WAS_TOO_LOW,
-            Trouble::Behind(_) | Trouble::Short(..) => hindrance
-                .map_or(advice::WIDEN, |(condition, _)| advice::fitted(condition, (&*campaign.spec).into()).remedy),
+        let percent = percent::<0>;
+        let with_cause = |statement: String, lag: Lag| {
+            let limit = self.flags.of(campaign, shard).and_then(|judgement| Some(judgement.offered_per_ms?.limit));
+            let cause = self.cause(campaign, shard, lag, limit, now_ms);
+            (format!("{statement} {}", cause.sentences), cause.remedy)
         };
-        let reason = match trouble {
-            Trouble::Blocked(why) => format!("It cannot deliver, because {why}."),
-            Trouble::Quarantined => "It has stopped after a failure. Pause and resume it to restart it.".to_owned(),
-            Trouble::Behind(part) => format!("It has delivered {} of its plan so far.{}", share(part), cause()),
-            Trouble::LowCap(part) => format!("Its daily cap allows only {} of its {whole}.", share(part)),
-            Trouble::Short(_, offered) => {
-                // The flag may be minutes old, so the figure comes from the present delivery, as in the checklist.
-                let (part, _) = shortfall(campaign, &self.delivery(campaign, shard, now_ms), offered, true)??;
-                let cause = Some(cause()).filter(|cause| !cause.is_empty()).unwrap_or_else(|| {
-                    format!(" For a {whole} of that size, its tracks get too few chances to be promoted.")
-                });
-                format!("It is expected to deliver {} of its {whole}.{cause}", share(part))
+        let (reason, advice) = match trouble {
+            Trouble::Blocked(why) => (format!("It cannot deliver, because {why}."), self.remedy_for_block(campaign)),
+            Trouble::Quarantined => ("It has stopped after a failure. Pause and resume it to restart it.".into(), ""),
+            Trouble::LowCap(share) => {
+                (format!("Its daily cap allows only {} of its {whole}.", percent(share)), advice::CAP_WAS_TOO_LOW)
+            }
+            Trouble::Behind(share) => {
+                with_cause(format!("It has delivered {} of its plan so far.", percent(share)), Lag::SoFar(share))
+            }
+            Trouble::Short { share, .. } => {
+                with_cause(format!("It is expected to deliver {} of its {whole}.", percent(share)), Lag::AtEnd(share))
             }
         };
         Some(Attention { kind: trouble.kind().into(), reason, advice: advice.to_owned() })
@@ -255,7 +350,8 @@ impl Chore for Flagger {
             topology.shards.iter().map(|shard| &**shard).filter(|it| it.role() == Role::Leading).collect();
         let ids: Vec<ShardId> = shards.iter().map(|shard| shard.id).collect();
         if ids != self.led {
-            campaigns.flags.troubles.write().retain(|(shard, ..), _| ids.contains(shard));
+            campaigns.flags.judgements.write().retain(|(shard, ..), _| ids.contains(shard));
+            campaigns.flags.flagged.lock().retain(|(shard, _)| ids.contains(shard));
             metrics.set_attention(|kind| campaigns.flags.count(kind));
             *campaigns.flags.due.lock() = DuePlays::default();
             metrics.booked.set(0);
@@ -284,73 +380,95 @@ impl Chore for Flagger {
 }
 
 impl Diagnoses {
-    /// Goes through the campaigns of these shards, and projects those for which that is due.
+    /// Judges watched campaigns with a new forecast.
+    pub(super) async fn judge_with_forecast(&self, campaigns: &[(Arc<CampaignState>, &Shard)], deadline: Instant) {
+        let records: Vec<_> = campaigns.iter().map(|(campaign, _)| Arc::new(campaign.to_proto())).collect();
+        let offered = self.offered_plays(&records, deadline).await;
+        for ((campaign, shard), offered) in campaigns.iter().zip(offered) {
+            checkpoint().await;
+            // An edit during the forecast may already have a judgement of its own.
+            let revision = shard.book().stored(campaign.key).map(|stored| stored.state().revision);
+            if revision == Some(campaign.revision) {
+                self.campaigns.judge(campaign, shard, offered, self.topology.clock.now_ms());
+            }
+        }
+    }
+
+    /// Goes through the campaigns of these shards, and renews the judgements for which that is due.
     async fn flag(&self, shards: Vec<&Shard>, projected: &mut Projected, stalls: &mut Stalls) {
+        let campaigns = &*self.campaigns;
         let filter = ListFilter::default();
         let now_ms = self.topology.clock.now_ms();
-        let is_due = !projected.after.is_empty() || now_ms.abs_diff(projected.all_ms) >= PROJECT_EVERY_MS;
+        let are_all_due = !projected.after.is_empty() || now_ms.abs_diff(projected.all_ms) >= FORECAST_EVERY_MS;
         let mut scan = Scan::new(shards, &filter, "");
-        let mut flags = BTreeMap::new();
-        let mut doubtful = Vec::new();
+        let mut sums = Sums::default();
+        let mut to_forecast = Vec::new();
         let mut tracks = 0;
         let mut is_cut = false;
-        let mut booked_micros = 0i64;
-        let mut unspent_micros = 0i64;
         let mut due = DuePlays::default();
         while let Some(campaign) = scan.next(now_ms).await {
             let Some(shard) = self.topology.shards.get(self.topology.host.shard_of(campaign.key)) else { continue };
             stalls.consider(&campaign, now_ms);
-            self.campaigns.add_due_plays(&mut due, &campaign, shard, now_ms);
-            let mut trouble = self.campaigns.trouble(&campaign, shard, now_ms);
-            if let Some(Trouble::Short(_, offered)) = trouble
-                && shortfall(&campaign, &self.campaigns.delivery(&campaign, shard, now_ms), offered, true) == Some(None)
-            {
-                trouble = None;
+            campaigns.add_due_plays(&mut due, &campaign, shard, now_ms);
+            if !is_watched(&campaign, now_ms) {
+                continue;
             }
-            flags.extend(trouble.map(|trouble| (id(shard, &campaign), trouble)));
-            if is_watched(&campaign, now_ms) {
-                booked_micros = booked_micros.saturating_add_unsigned(campaign.spec.money(campaign.spec.budget_micros));
-                let unspent = self.campaigns.unspent_micros(&campaign, shard, trouble, now_ms);
-                unspent_micros = unspent_micros.saturating_add_unsigned(unspent);
+            let is_in_turn = are_all_due && campaign.spec.name > projected.after;
+            if is_in_turn || campaign.updated_ms >= projected.round_ms {
+                if to_forecast.len() < FORECAST_MAX && tracks < FORECAST_TRACKS_MAX {
+                    if is_in_turn {
+                        projected.after.clone_from(&campaign.spec.name);
+                    }
+                    tracks += campaign.spec.tracks.len();
+                    to_forecast.push((campaign, &**shard));
+                    continue;
+                }
+                is_cut |= is_in_turn;
             }
-            let is_next =
-                if is_due { campaign.spec.name > projected.after } else { campaign.updated_ms >= projected.round_ms };
-            let is_doubtful = is_next
-                && match trouble {
-                    Some(trouble) => matches!(trouble, Trouble::Short(..)),
-                    None => may_fall_short(&campaign, shard, now_ms),
-                };
-            is_cut |= is_doubtful && (doubtful.len() >= PROJECTED_MAX || tracks >= PROJECTED_TRACKS_MAX);
-            if is_doubtful && !is_cut {
-                tracks += campaign.spec.tracks.len();
-                doubtful.push((campaign, shard));
+            let Progress { billed, awaited, planned, .. } = Progress::of(&campaign, shard, now_ms);
+            if billed + awaited < ON_PLAN_SHARE * planned || campaigns.course(&campaign, shard) == Course::FallsShort {
+                campaigns.judge(&campaign, shard, None, self.topology.clock.now_ms());
             }
+            sums.add(campaigns, &campaign, shard, now_ms);
         }
         stalls.examine(&self.topology).await;
-        *self.campaigns.flags.due.lock() = due;
-        self.topology.metrics.booked.set(booked_micros);
-        self.topology.metrics.projected_unspent.set(unspent_micros);
+        *campaigns.flags.due.lock() = due;
         projected.round_ms = now_ms;
-        if is_due {
-            let last = doubtful.last().filter(|_| is_cut);
-            projected.after = last.map(|(campaign, _)| campaign.spec.name.clone()).unwrap_or_default();
+        if are_all_due && !is_cut {
+            projected.after.clear();
             projected.all_ms = now_ms;
         }
-        let records: Vec<_> = doubtful.iter().map(|(campaign, _)| Arc::new(campaign.to_proto())).collect();
-        let offered = self.offered_plays(&records, Instant::now() + FORECAST_WAIT).await;
-        for ((campaign, shard), offered) in doubtful.into_iter().zip(offered) {
-            checkpoint().await;
-            let delivery = self.campaigns.delivery(&campaign, shard, now_ms);
-            let offered = offered.map(|plays| scaled(plays, 1.0 / delivery.left_ms.max(1.0)));
-            let was_short = flags.contains_key(&id(shard, &campaign));
-            // Without a projection, as while a node does not answer, the flag stays as it is.
-            let Some(shortfall) = shortfall(&campaign, &delivery, offered, was_short) else { continue };
-            flags.remove(&id(shard, &campaign));
-            let is_credible = |basis| was_short || basis == Basis::Forecast || has_run_enough(&campaign, false, now_ms);
-            if shortfall.is_some_and(|(_, basis)| is_credible(basis)) {
-                flags.insert(id(shard, &campaign), Trouble::Short(campaign.revision, offered));
-            }
+        self.judge_with_forecast(&to_forecast, Instant::now() + FORECAST_WAIT).await;
+        for (campaign, shard) in &to_forecast {
+            sums.add(campaigns, campaign, shard, now_ms);
         }
-        *self.campaigns.flags.troubles.write() = flags;
+        self.topology.metrics.booked.set(sums.booked_micros);
+        self.topology.metrics.projected_unspent.set(sums.unspent_micros);
+        *campaigns.flags.flagged.lock() = sums.flagged;
+        // A checklist may have judged a campaign that was booked during this round.
+        campaigns.flags.judgements.write().retain(|id, kept| sums.watched.contains(id) || kept.forecast_ms >= now_ms);
+    }
+}
+
+/// What one round has found of the watched campaigns.
+#[derive(Default)]
+struct Sums {
+    watched: BTreeSet<(ShardId, u64, u32)>,
+    flagged: Vec<(ShardId, AttentionKind)>,
+    booked_micros: i64,
+    unspent_micros: i64,
+}
+
+impl Sums {
+    fn add(&mut self, campaigns: &Campaigns, campaign: &CampaignState, shard: &Shard, now_ms: u64) {
+        let trouble = campaigns.trouble(campaign, shard, now_ms);
+        self.watched.insert(id(shard, campaign));
+        if let Some(trouble) = trouble {
+            self.flagged.push((shard.id, trouble.kind()));
+        }
+        let booked_micros = campaign.spec.money(campaign.spec.budget_micros);
+        self.booked_micros = self.booked_micros.saturating_add_unsigned(booked_micros);
+        let unspent_micros = campaigns.unspent_micros(campaign, shard, trouble);
+        self.unspent_micros = self.unspent_micros.saturating_add_unsigned(unspent_micros);
     }
 }

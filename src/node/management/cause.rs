@@ -1,29 +1,200 @@
 //! Why a campaign lags or has fallen short, in words for its owner. They name no field and no command.
 
-use andante_actor::shard::Shard;
+use andante_actor::{
+    cell::{OffTarget, track_key},
+    shard::Shard,
+};
 use andante_api::v1::{self, CampaignPhase, DeliveryCondition as Condition};
+use andante_base::{
+    blocked::{Paused, is_confidential},
+    owners::DEFAULTS,
+};
 use andante_campaign::{
     book::CampaignState,
     explain::{Hindrances, LostReason, Pace},
+    forecast::Limit,
     goal::Goal,
     pacing::Settings,
     proto::{Spec, State},
 };
 use andante_files::value::percent;
-use andante_rules::advice::{self, Restrictions};
+use andante_rules::{
+    advice::{self, Restrictions},
+    terms,
+};
 
-use super::{Diagnoses, scan::phase};
+use super::{
+    Campaigns, Diagnoses,
+    attention::has_run_enough,
+    projection::{most_plays, paused_ms, plays},
+    scan::phase,
+};
 use crate::reports::explanation::why_blocked;
 
+/// Lost time or a daily cap is the main cause if it explains this share of the missing plays.
+const EXPLAINED_SHARE: f64 = 0.5;
+const OWN_OPT_IN: &str = "A campaign never pays for plays that its owner's opt-in gives the same tracks.";
+
+/// How much a campaign delivers.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Lag {
+    /// It has delivered this share of its plan so far.
+    SoFar(f64),
+    /// It ends with this share of its budget.
+    AtEnd(f64),
+}
+
+/// Why a campaign needs attention, and what its owner can do.
+pub(super) struct Cause {
+    pub(super) sentences: String,
+    pub(super) remedy: &'static str,
+}
+
+/// The time without promotion that is the main cause of a lag, as a noun phrase.
+fn lost_time(campaign: &CampaignState, shard: &Shard, lag: Lag, now_ms: u64) -> Option<&'static str> {
+    let spec = &campaign.spec;
+    let week = shard.week(&spec.markets);
+    let history = shard.book().history_of(&spec.name, campaign.incarnation);
+    let paused_ms = history.map_or(0.0, |history| {
+        let (history, _) = history.read();
+        paused_ms(history.changes.iter(), spec.start_ms..now_ms, &week)
+    });
+    let late_ms = week.mass(spec.start_ms, campaign.created_ms);
+    let (share, until_ms) = match lag {
+        Lag::SoFar(share) => (share, now_ms),
+        Lag::AtEnd(share) => (share, spec.end_ms),
+    };
+    let lost_share = (paused_ms + late_ms) / week.mass(spec.start_ms, until_ms).max(1.0);
+    let missed_share = match lag {
+        // Nothing is known of its rate, so it might have kept to its plan.
+        Lag::SoFar(_) => lost_share,
+        // It would have delivered in the lost time as it does in the rest.
+        Lag::AtEnd(_) => share * lost_share / (1.0 - lost_share).max(f64::MIN_POSITIVE),
+    };
+    if missed_share < EXPLAINED_SHARE * (1.0 - share) {
+        return None;
+    }
+    Some(if paused_ms > late_ms { "the time in which it was paused" } else { "that it was booked after its first day" })
+}
+
+/// The condition and the noun phrase for a limit of the forecast, unless that limit is only the amount of traffic.
+fn describe_limit(limit: Limit, spec: &Spec) -> Option<(Condition, &'static str)> {
+    let reason = match limit {
+        Limit::Markets => return Some((Condition::Markets, "that its tracks come up in other markets")),
+        Limit::Surfaces => return Some((Condition::Surfaces, "that its tracks come up on other surfaces")),
+        Limit::Blocked => return Some((Condition::TracksAllowed, "that its best tracks may not be promoted")),
+        Limit::BoostCap => LostReason::BoostCap,
+        Limit::RelevanceFloor => LostReason::RelevanceFloor,
+        Limit::FrequencyCap => LostReason::FrequencyCap,
+        Limit::ListenerCost => LostReason::ListenerCost,
+        Limit::OwnOptIn => LostReason::Organic,
+        Limit::Budget
+        | Limit::TooLittleTraffic
+        | Limit::Traffic
+        | Limit::DailyCap
+        | Limit::Rivals
+        | Limit::NotRunning => return None,
+    };
+    Some(describe(reason, spec))
+}
+
+impl Campaigns {
+    /// The main cause of the lag of a scheduled or running campaign. `limit` is that of its latest forecast.
+    pub(super) fn cause(
+        &self,
+        campaign: &CampaignState,
+        shard: &Shard,
+        lag: Lag,
+        limit: Option<Limit>,
+        now_ms: u64,
+    ) -> Cause {
+        let spec = &campaign.spec;
+        if let Some(cause) = lost_time(campaign, shard, lag, now_ms) {
+            return Cause { sentences: format!("The main cause is {cause}."), remedy: advice::LOST_TIME };
+        }
+        let capped_share = most_plays(campaign, shard, now_ms) / plays(campaign, spec.budget_micros).floor();
+        if let Lag::AtEnd(share) = lag
+            && 1.0 - capped_share >= EXPLAINED_SHARE * (1.0 - share)
+        {
+            return Cause { sentences: "The main cause is its daily cap.".into(), remedy: advice::CAP_WAS_TOO_LOW };
+        }
+        let cell = shard.cell(campaign.key);
+        let mut hindrance = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
+        if hindrance.is_none() {
+            // Too little time has passed to find the main cause, so the present obstacle stands in.
+            hindrance = cell.as_ref().and_then(|cell| cell.status().diagnosis.first());
+        }
+        let is_opted_in = self.has_opted_in_tracks(spec);
+        if is_opted_in && (limit == Some(Limit::OwnOptIn) || hindrance == Some(LostReason::Organic)) {
+            let sentences = format!("The main cause is that its tracks are opted in. {OWN_OPT_IN}");
+            return Cause { sentences, remedy: advice::OWN_OPT_IN };
+        }
+        // The actor sees only the requests that match the campaign. If they are too few, the forecast may know why.
+        let limit = match (limit, cell.and_then(|cell| cell.off_target(now_ms))) {
+            (None, Some(OffTarget::Market(_))) if hindrance != Some(LostReason::LittleTraffic) => Limit::Markets,
+            (None, Some(OffTarget::Surface)) if hindrance != Some(LostReason::LittleTraffic) => Limit::Surfaces,
+            (limit, _) => limit.unwrap_or(Limit::Traffic),
+        };
+        let (condition, cause) = match hindrance {
+            Some(reason) if !matches!(reason, LostReason::NoTraffic | LostReason::LittleTraffic) => {
+                describe(reason, spec)
+            }
+            // A campaign with sparse traffic spends most of its time without a candidate, but its tracks are the right ones.
+            Some(reason) if campaign.counters.billed == 0 => {
+                describe_limit(limit, spec).unwrap_or(describe(reason, spec))
+            }
+            _ => describe_limit(limit, spec).unwrap_or(describe(LostReason::LittleTraffic, spec)),
+        };
+        let mut sentences = format!("The main cause is {cause}.");
+        // The opt-in takes the candidates that need the least boost, so it has a part in these causes.
+        let is_of_supply =
+            matches!(condition, Condition::WithinReach | Condition::ListenerCost | Condition::EnoughTraffic);
+        if is_opted_in && is_of_supply {
+            sentences += &format!(" {OWN_OPT_IN}");
+        }
+        Cause { sentences, remedy: advice::fitted(condition, self.restrictions(spec)).remedy }
+    }
+
+    /// What the owner can do if a pause of the cluster, a suspension, blocks or bars stop a whole campaign.
+    pub(super) fn remedy_for_block(&self, campaign: &CampaignState) -> &'static str {
+        let spec = &campaign.spec;
+        match self.blocked.why_paused(&spec.owner) {
+            Some(Paused::Cluster) => return advice::CLUSTER_PAUSED,
+            Some(Paused::Owner) => return advice::OWNER_PAUSED,
+            None if self.blocked.is_suspended(&spec.owner) => return advice::SUSPENDED,
+            None => {}
+        }
+        // Reading a block is slow, and a list may show many campaigns, so only the first blocked track decides.
+        let first = spec.tracks.iter().find_map(|track| self.blocked.get(&spec.owner, track));
+        match first {
+            Some(block) if !is_confidential(&block) => advice::OWN_BLOCK,
+            _ => advice::of(Condition::TracksAllowed).remedy,
+        }
+    }
+
+    /// The restrictions of a campaign, and the settings that its owner's terms keep it from loosening.
+    pub(super) fn restrictions(&self, spec: &Spec) -> Restrictions {
+        let own = self.accounts.record(&spec.owner).own_terms();
+        let defaults = self.accounts.record(DEFAULTS).own_terms();
+        Restrictions::of(spec, terms::in_force(own, defaults, &self.cluster_settings.get()).as_ref())
+    }
+
+    /// Whether a campaign's owner has also opted in one of its tracks.
+    pub(super) fn has_opted_in_tracks(&self, spec: &Spec) -> bool {
+        spec.goal() != Goal::OptIn
+            && spec.tracks.iter().any(|track| self.promotion_of(&spec.owner, track_key(track)).is_opted_in)
+    }
+}
+
 /// The condition that a reason belongs to, and the reason as a noun phrase.
-pub(super) fn describe(reason: LostReason, spec: &Spec) -> (Condition, &'static str) {
+fn describe(reason: LostReason, spec: &Spec) -> (Condition, &'static str) {
     use LostReason::*;
     match reason {
         NoTraffic => (
             Condition::TracksRequested,
             "that its tracks seldom come up for listeners in its markets and on its surfaces",
         ),
-        RelevanceFloor if Restrictions::from(spec).floor => (Condition::RelevanceFloor, "its relevance floor"),
+        RelevanceFloor if Restrictions::of(spec, None).floor => (Condition::RelevanceFloor, "its relevance floor"),
         RelevanceFloor => (Condition::RelevanceFloor, "that the service rates its tracks with invalid values"),
         HeldBack => (Condition::TrackQuality, "that listeners often skip its tracks"),
         ListenerCost | PaidFirst => {
@@ -50,7 +221,7 @@ pub(super) fn describe(reason: LostReason, spec: &Spec) -> (Condition, &'static 
 }
 
 /// The reason that has kept a campaign behind its plan for the longest time, if one is known.
-pub(super) fn main_hindrance(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<LostReason> {
+fn main_hindrance(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<LostReason> {
     let cell = shard.cell(campaign.key).filter(|cell| cell.incarnation == campaign.incarnation);
     let live = cell.map_or_else(Hindrances::default, |cell| cell.status().hindrances);
     let from_ms = campaign.spec.start_ms.max(campaign.created_ms);
@@ -72,7 +243,11 @@ impl Diagnoses {
         let stopped_ms = campaign.plan_time_ms(now_ms).min(spec.end_ms);
         let planned_micros = Settings::from(campaign).planned_micros(&shard.week(&spec.markets), stopped_ms);
         let plain = |condition, text: &str, advice| (condition, text.to_owned(), advice);
-        let (condition, cause, advice) = if is_short(planned_micros) {
+        let share = settled_micros as f64 / spec.budget_micros as f64;
+        let lost_time = lost_time(campaign, shard, Lag::AtEnd(share), stopped_ms).filter(|_| stopped_ms >= spec.end_ms);
+        let (condition, cause, advice) = if let Some(cause) = lost_time.filter(|_| is_short(planned_micros)) {
+            (Condition::Active, format!("The main cause was {cause}."), "")
+        } else if is_short(planned_micros) {
             let blocked = why_blocked(spec, &campaign.bars, &self.blocked);
             match main_hindrance(campaign, shard, stopped_ms) {
                 Some(LostReason::NoTraffic) | None if blocked.is_some() => {
@@ -83,7 +258,7 @@ impl Diagnoses {
                     (
                         condition,
                         format!("The main cause was {cause}."),
-                        advice::fitted(condition, (&**spec).into()).remedy,
+                        advice::fitted(condition, self.campaigns.restrictions(spec)).remedy,
                     )
                 }
                 None => plain(Condition::Unspecified, "No single cause was recorded.", ""),
@@ -95,7 +270,7 @@ impl Diagnoses {
         } else {
             plain(Condition::Active, "It was paused before its planned end.", "")
         };
-        let share = percent::<0>(settled_micros as f64 / spec.budget_micros as f64);
+        let share = percent::<0>(share);
         let mut reason = format!("It delivered {share} of its {}. {cause}", whole(campaign));
         if condition != Condition::Active && stopped_ms < spec.end_ms {
             reason += " It was also stopped before its planned end.";

@@ -12,7 +12,7 @@ use andante_campaign::{
     book::CampaignState,
     explain::{NO_TRAFFIC_MS, projection::Delivery},
     goal::Goal,
-    proto::{self, Bar, Spec},
+    proto::{Bar, Spec},
     quality::{Qualities, Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
@@ -21,7 +21,9 @@ use prost::Message as _;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::{
-    Campaigns, Forecasts, Read, ReadError, Register, projection,
+    Campaigns, Forecasts, Read, ReadError, Register,
+    attention::{Course, is_watched},
+    projection,
     shard_client::{ShardClient, part_of},
 };
 use crate::reports::{
@@ -67,20 +69,12 @@ impl Diagnoses {
     /// See [`ReadError`].
     pub async fn checklist(
         &self,
-        campaign: &Arc<proto::Campaign>,
+        name: &str,
         deadline: Instant,
     ) -> Result<Option<v1::ExplainCampaignResponse>, ReadError> {
-        let name = campaign.spec.as_ref().map_or("", |spec| &spec.name);
-        self.refresh_status(name, deadline).await;
-        let Some((mut checklist, delivery)) = self.checklist_of_leader(name, deadline).await? else { return Ok(None) };
-        if let Some(delivery) = delivery.filter(|delivery| !delivery.is_stopped) {
-            // The checklist must not fail or be late for the sake of the forecast.
-            let until = part_of(deadline).min(Instant::now() + FORECAST_WAIT);
-            let offered =
-                timeout_at(until, Box::pin(self.offered_plays(std::slice::from_ref(campaign), deadline))).await;
-            projection::add_projection(&mut checklist, campaign, delivery, offered.unwrap_or_default().pop().flatten());
-        }
-        Ok(Some(checklist))
+        self.refresh(name, deadline).await;
+        let of_leader = self.checklist_of_leader(name, deadline).await?;
+        Ok(of_leader.map(|(checklist, _)| checklist))
     }
 
     /// What a campaign's leader knows of it. A scheduled or running campaign also has its delivery.
@@ -104,10 +98,11 @@ impl Diagnoses {
         .await
     }
 
-    /// If this node runs the campaign's actor, waits briefly until its status covers the latest traffic.
-    pub(super) async fn refresh_status(&self, name: &str, deadline: Instant) {
-        let shard = self.topology.shards.get(self.shards.shard_of(name)).filter(|shard| shard.hosts_actors());
-        let Some(cell) = shard.and_then(|shard| shard.cell(campaign_key(name))) else { return };
+    /// If this node runs the campaign's actor, waits briefly until its status and its forecast cover the latest traffic.
+    pub(super) async fn refresh(&self, name: &str, deadline: Instant) {
+        let shard = self.topology.shards.get(self.shards.shard_of(name));
+        let Some(shard) = shard.filter(|shard| shard.hosts_actors()) else { return };
+        let Some(cell) = shard.cell(campaign_key(name)) else { return };
         let asked_ms = self.topology.clock.now_ms();
         let until = part_of(deadline).min(Instant::now() + WAIT_MAX);
         while cell.state() == HolderState::Running
@@ -117,15 +112,25 @@ impl Diagnoses {
             cell.schedule().request_step();
             sleep(POLL).await;
         }
+        let Some(campaign) = shard.book().stored(cell.key).map(|stored| stored.state()) else { return };
+        if self.campaigns.needs_forecast(&campaign, shard, asked_ms) {
+            // The checklist must not fail or be late for the sake of the forecast.
+            let until = part_of(deadline).min(Instant::now() + FORECAST_WAIT);
+            let _unless_late =
+                timeout_at(until, Box::pin(self.judge_with_forecast(&[(campaign, &**shard)], deadline))).await;
+        }
     }
 
     /// The checklist from the local replica. Only the leader knows the campaign's traffic. A scheduled or running
     /// campaign also has the delivery from which it is projected.
     pub(super) fn checklist_here(&self, name: &str) -> Option<(v1::ExplainCampaignResponse, Option<Delivery>)> {
+        let shard = self.topology.shards.get(self.shards.shard_of(name))?;
+        let campaign = shard.book().stored(campaign_key(name))?.state();
+        // The explanation follows the judgement, so the judgement comes first.
+        let judged_ms = self.topology.clock.now_ms();
+        let judged = is_watched(&campaign, judged_ms).then(|| self.campaigns.judge(&campaign, shard, None, judged_ms));
         let pacing = self.campaigns.pacing_here(name)?;
         let now_ms = pacing.now_ms;
-        let shard = self.topology.shards.get(self.shards.shard_of(name))?;
-        let campaign = shard.book().stored(pacing.view.campaign.key)?.state();
         let cell = shard.cell(campaign.key)?;
         let is_leader = shard.role() == Role::Leading;
         let status = cell.status();
@@ -154,8 +159,10 @@ impl Diagnoses {
             off_target: cell.off_target(now_ms),
             promoted_share: settings.promoted_share,
             tracks_held_back: tracks.iter().filter(|track| track.held_back).count(),
+            restrictions: self.campaigns.restrictions(&campaign.spec),
+            has_opted_in_tracks: self.campaigns.has_opted_in_tracks(&campaign.spec),
         };
-        let checks = checks::all(&facts);
+        let mut checks = checks::all(&facts);
         let failures = shard.failures.of((campaign.key, campaign.incarnation));
         let state = match cell.state() {
             HolderState::Running => "running",
@@ -189,7 +196,11 @@ impl Diagnoses {
             };
             return Some((checklist, None));
         }
-        let is_open = matches!(phase, CampaignPhase::Scheduled | CampaignPhase::Running);
+        if let Some((delivery, _)) = &judged
+            && self.campaigns.course(&campaign, shard) == Course::Delivers
+        {
+            checks::pass_harmless(&mut checks, delivery);
+        }
         let mut checklist = v1::ExplainCampaignResponse {
             blocked_by: first_block(&checks),
             checks,
@@ -204,12 +215,9 @@ impl Diagnoses {
             actor,
             ..v1::ExplainCampaignResponse::default()
         };
-        let delivery = is_open.then(|| self.campaigns.delivery(&campaign, shard, now_ms));
-        if let Some(delivery) = delivery {
-            // The node that answers the caller may replace this with a projection that uses the forecast.
-            projection::add_projection(&mut checklist, &pacing.view.campaign, delivery, None);
-        }
-        Some((checklist, delivery))
+        let Some((delivery, projected)) = judged else { return Some((checklist, None)) };
+        projection::add_projection(&mut checklist, &campaign, delivery, projected);
+        Some((checklist, Some(delivery)))
     }
 }
 

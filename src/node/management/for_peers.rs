@@ -61,7 +61,7 @@ impl Management {
                 pacing.into_iter().map(|pacing| pacing.view).collect()
             }
             Read::Checklist(name) => {
-                self.diagnoses.refresh_status(name, deadline).await;
+                self.diagnoses.refresh(name, deadline).await;
                 if let Some((checklist, delivery)) = self.diagnoses.checklist_here(name) {
                     response.checklist = Some(checklist.encode_to_vec());
                     response.recent_delivery = delivery.map(projection::to_wire);

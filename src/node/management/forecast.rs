@@ -109,6 +109,32 @@ pub struct Basis {
     pub markets: BTreeSet<u16>,
 }
 
+/// How an owner promotes a track, now or later.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Promotion {
+    /// A campaign with a budget or a goal has the track.
+    pub(crate) is_booked: bool,
+    pub(crate) is_opted_in: bool,
+}
+
+impl Campaigns {
+    /// How an owner's active campaigns and opt-ins promote the track with this hash.
+    pub(crate) fn promotion_of(&self, owner: &str, track: u64) -> Promotion {
+        let catalog = self.topology.catalog.pin();
+        let now_ms = self.topology.clock.agreed_ms();
+        let entries: &[Entry] = catalog.entries(track).map_or(&[], AsRef::as_ref);
+        let mut promotion = Promotion::default();
+        for entry in entries {
+            let settings = &*entry.cell.view().settings;
+            if settings.active && settings.end_ms > now_ms && owners::normal(&settings.owner) == owners::normal(owner) {
+                promotion.is_opted_in |= settings.goal == GoalKind::OptIn;
+                promotion.is_booked |= settings.goal != GoalKind::OptIn;
+            }
+        }
+        promotion
+    }
+}
+
 /// Collects the counts of all nodes, and runs the model of forecasts.
 pub struct Forecasts {
     pub(super) topology: Arc<Topology>,
@@ -127,7 +153,8 @@ impl Forecasts {
         let mut asked = Vec::new();
         for campaign in campaigns {
             checkpoint().await;
-            asked.push(self.as_booked(campaign));
+            // The projection applies the daily cap itself, because it knows the campaign's days.
+            asked.push(Campaign { capped_plays: f64::INFINITY, ..self.as_booked(campaign) });
         }
         let owners: BTreeSet<String> =
             campaigns.iter().flat_map(|one| &one.spec).map(|spec| spec.owner.clone()).collect();
@@ -159,14 +186,18 @@ impl Forecasts {
         let ledger = booked.map(|booked| (booked.settled_micros, booked.counters.unwrap_or_default()));
         let mut campaign = Campaign::new(spec, ledger.unwrap_or_default(), allowed, self.week(&spec.markets), now_ms);
         if !campaign.bidder.is_opt_in && spec.tracks.len() <= TRACKS_MAX {
-            let is_own_opt_in = |cell: &Cell| {
-                let settings = &*cell.view().settings;
-                settings.goal == GoalKind::OptIn
-                    && settings.active
-                    && owners::normal(&settings.owner) == owners::normal(&spec.owner)
-            };
-            self.for_cells(&campaign.bidder.tracks, is_own_opt_in, |track, _| campaign.opted_in.push(track));
+            for &track in &campaign.bidder.tracks {
+                if self.campaigns.promotion_of(&spec.owner, track).is_opted_in {
+                    campaign.opted_in.push(track);
+                }
+            }
             campaign.opted_in.sort_unstable();
+        }
+        if let Some(booked) = booked
+            && let Some(old) = &booked.spec
+        {
+            let left_micros = old.budget_micros.saturating_sub(booked.settled_micros);
+            campaign.booked_plays = (left_micros / old.price_micros.max(1)) as f64;
         }
         if booked.is_some_and(|booked| booked.state() != State::Active) {
             campaign.bidder.end_ms = campaign.bidder.start_ms;
@@ -181,17 +212,6 @@ impl Forecasts {
 
     fn week(&self, markets: &[String]) -> Arc<Shape> {
         self.topology.shards.iter().next().expect("a cluster has a shard").week(markets)
-    }
-
-    /// Whether an active campaign or an opt-in of this owner has the track with this hash.
-    pub fn promotes(&self, owner: &str, track: u64) -> bool {
-        let catalog = self.topology.catalog.pin();
-        let now_ms = self.topology.clock.agreed_ms();
-        let entries: &[Entry] = catalog.entries(track).map_or(&[], AsRef::as_ref);
-        entries.iter().any(|entry| {
-            let settings = &*entry.cell.view().settings;
-            settings.active && settings.end_ms > now_ms && owners::normal(&settings.owner) == owner
-        })
     }
 
     /// Makes a forecast from the nodes that answer.

@@ -83,6 +83,7 @@ pub struct Campaigns {
     settings: Arc<Settings>,
     cluster_settings: SettingsInForce,
     blocked: Arc<Blocked>,
+    accounts: Arc<accounts::Accounts>,
     flags: attention::Flags,
 }
 

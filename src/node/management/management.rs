@@ -78,12 +78,14 @@ impl Management {
     ) -> Arc<Self> {
         let Router { blocked, decision_log, counters, listener_costs, .. } = router;
         let shards = ShardClient { topology: topology.clone() };
+        let accounts = Arc::new(Accounts::new(topology.clone(), shards.clone()));
         let campaigns = Arc::new(Campaigns {
             topology: topology.clone(),
             shards: shards.clone(),
             settings: settings.clone(),
             cluster_settings: cluster_settings.clone(),
             blocked: blocked.clone(),
+            accounts: accounts.clone(),
             flags: Default::default(),
         });
         let register =
@@ -127,7 +129,7 @@ impl Management {
             feed,
             backups,
             paged: Paged::default(),
-            accounts: Arc::new(Accounts::new(topology.clone(), shards.clone())),
+            accounts,
             blocked: blocked.clone(),
             shards,
             topology,

@@ -1,6 +1,6 @@
-//! Collects what a campaign has delivered on its leader, and combines it with the forecast on any node.
+//! Collects what a campaign has delivered and what the forecast offers it, and words the projection.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use andante_actor::{cell::HolderState, shard::Shard};
 use andante_api::v1;
@@ -15,6 +15,7 @@ use andante_campaign::{
     history::Dimension,
     pacing::Settings,
     proto::{self, Change, FieldChange},
+    traffic::Shape,
 };
 use andante_router::peer::v1::RecentDelivery;
 use andante_rules::register::is_visible;
@@ -77,6 +78,22 @@ pub(super) fn most_plays(campaign: &CampaignState, shard: &Shard, now_ms: u64) -
     plays(campaign, settled_micros) + low_cap.map_or(left, |cap| cap.allowed as f64)
 }
 
+/// The part of a time in which these changes kept a campaign paused, weighted by the traffic of its hours.
+pub(super) fn paused_ms<'a>(changes: impl IntoIterator<Item = &'a Change>, time: Range<u64>, week: &Shape) -> f64 {
+    let mut paused_ms = 0.0;
+    let mut since_ms = None;
+    for change in changes {
+        let Some(state) = change.fields.iter().find(|field| field.field == "state") else { continue };
+        if let Some(since_ms) = since_ms.take() {
+            paused_ms += week.mass(time.start.max(since_ms), time.end.min(change.at_ms));
+        }
+        if state.after == "PAUSED" {
+            since_ms = Some(change.at_ms);
+        }
+    }
+    paused_ms
+}
+
 /// Whether a change of a setting leaves the earlier delivery a good guide. After a cut of the budget, the campaign needs
 /// no more than it has shown it can get.
 fn is_harmless(change: &FieldChange) -> bool {
@@ -116,7 +133,8 @@ impl Campaigns {
             let time = from_ms.min(now_ms)..now_ms;
             let billed = billed - before;
             let planned = planned - before;
-            Observed { time, billed, awaited, planned, hours: &hours, edited_ms }.weighted(&week)
+            let paused_ms = paused_ms(history.changes.iter(), time.clone(), &week);
+            Observed { time, billed, awaited, planned, hours: &hours, edited_ms, paused_ms }.weighted(&week)
         });
         let cell = shard.cell(campaign.key);
         let status = cell.as_ref().filter(|cell| cell.state() == HolderState::Running).map(|cell| cell.status());
@@ -173,26 +191,33 @@ impl Diagnoses {
     }
 }
 
+/// What a campaign will have spent in all when it has this many plays.
+pub(super) fn in_micros(campaign: &CampaignState, delivery: &Delivery, plays: f64) -> u64 {
+    let more = (plays - delivery.billed).round().max(0.0) as u64;
+    let more_micros = more.saturating_mul(campaign.spec.price_micros.max(1));
+    campaign.ledger.settled_micros().saturating_add(more_micros).min(campaign.spec.budget_micros)
+}
+
+/// Whether it is the daily cap that keeps a campaign from getting more than these plays.
+pub(super) fn is_at_cap(campaign: &CampaignState, delivery: &Delivery, at_end: Interval) -> bool {
+    at_end.expected + 1.0 > delivery.most && delivery.most + 1.0 <= plays(campaign, campaign.spec.budget_micros)
+}
+
 /// Sets the projection of a checklist.
 pub(super) fn add_projection(
     checklist: &mut v1::ExplainCampaignResponse,
-    campaign: &proto::Campaign,
+    campaign: &CampaignState,
     delivery: Delivery,
-    offered: Option<Outlook>,
+    projected: Option<(Interval, Basis)>,
 ) {
-    let price_micros = campaign.spec.as_ref().map_or(1, |spec| spec.price_micros.max(1));
-    let settled_micros = checklist.settled_micros;
-    let budget_micros = checklist.budget_micros;
-    let in_micros = |plays: f64| {
-        let more = (plays - delivery.billed).round().max(0.0) as u64;
-        settled_micros.saturating_add(more.saturating_mul(price_micros)).min(budget_micros)
-    };
-    let projected = delivery.project(offered);
+    let in_micros = |plays: f64| in_micros(campaign, &delivery, plays);
+    let is_at_cap = projected.is_some_and(|(at_end, _)| is_at_cap(campaign, &delivery, at_end));
     let awaited = projected.and(awaited_reports(&delivery));
     let basis = match projected.map(|(_, basis)| basis) {
         None if delivery.elapsed_ms > 0.0 => "It has run too briefly, and there is no forecast for its tracks.",
         None => "It has not started, and there is no forecast for its tracks.",
         Some(Basis::Stopped) => "It cannot deliver anything more as things stand.",
+        Some(_) if is_at_cap => "Its daily cap allows no more.",
         Some(Basis::Pace) if awaited.is_some() => "It gets as many placements as its plan needs.",
         Some(Basis::Pace) => "It delivers as fast as it needs to.",
         Some(Basis::Forecast) => "This rests mainly on the forecast for its tracks.",

@@ -268,13 +268,18 @@ impl Campaigns {
         let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.blocked));
         let carrier = campaign.spec.as_ref().filter(|spec| spec.goal() == Goal::OptIn);
         let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
-        let attention = shard.filter(|_| campaign.state() == proto::State::Active).and_then(|shard| {
-            let stored = shard.book().stored(campaign.key)?;
-            let state = stored.state();
-            let is_same = (state.incarnation, state.revision) == (campaign.incarnation, campaign.revision);
-            is_same.then(|| self.attention(&state, shard, now_ms))?
-        });
-        let explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms).into();
+        let mut explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms);
+        let mut attention = None;
+        // The book's lock must be released before the campaign is judged.
+        let state = shard.and_then(|shard| Some(shard.book().stored(campaign.key)?.state()));
+        if campaign.state() == proto::State::Active
+            && let Some((shard, state)) = shard.zip(state)
+            && (state.incarnation, state.revision) == (campaign.incarnation, campaign.revision)
+        {
+            attention = self.attention(&state, shard, now_ms);
+            explanation = self.course(&state, shard).reconcile(explanation);
+        }
+        let explanation = explanation.into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {
             Some(Settings::of(&campaign)?.planned_micros(&shard.week(&spec.markets), campaign.plan_time_ms(now_ms)))
         });

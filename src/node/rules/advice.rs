@@ -1,11 +1,11 @@
 //! The advice for each condition that can block a campaign's delivery. The checklist, the account of a shortfall and the
 //! console all take it from here.
 
-use andante_api::v1::{CampaignSpec, DeliveryCondition};
-use andante_campaign::proto::Spec;
+use andante_api::v1::{DeliveryCondition, OwnerTerms};
+use andante_campaign::{limits::BOOST_CAP_MAX, proto::Spec};
 
-/// The remedy if no single obstacle is known.
-pub const WIDEN: &str = "Add tracks, set a later last day, or lower the budget.";
+const WIDEN: &str = "Add tracks, set a later last day, or lower the budget.";
+const BETTER_TRACKS: &str = "Choose tracks that fit more listeners, set a later last day, or lower the budget.";
 const TELL: &str = "You cannot change this yourself. Tell the music service if it lasts.";
 
 // In these special cases, the checklist replaces the technical advice.
@@ -27,6 +27,12 @@ pub const SUSPENDED: &str = "Ask the operator to reinstate the owner.";
 pub const BARRED: &str = "Promote other tracks, or ask the operator to correct the track register.";
 /// The advice for tracks that listeners would hear without promotion.
 pub const HEARD_ANYWAY: &str = "Promote tracks that listeners hear less often, or lower the budget.";
+/// The advice for tracks that their owner has blocked itself.
+pub const OWN_BLOCK: &str = "The block is the owner's own. Remove it, or choose other tracks.";
+/// The advice for a campaign whose tracks get their plays from its owner's opt-in.
+pub const OWN_OPT_IN: &str = "Withdraw these tracks from the opt-in, choose other tracks, or lower the budget.";
+/// The advice for a campaign that cannot make up for a pause or a late booking.
+pub const LOST_TIME: &str = "Set a later last day, or lower the budget.";
 /// The advice for a campaign whose impressions are not reported.
 pub const NO_IMPRESSIONS: &str =
     "Have the ranker report impressions or send last reports, and request only the slates that it will show.";
@@ -68,7 +74,7 @@ pub struct Advice {
     pub technical: &'static str,
 }
 
-/// Which of the optional restrictions a campaign has.
+/// Which of the optional restrictions a campaign has, and which settings its owner cannot loosen any further.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Restrictions {
     /// It has an absolute or a relative relevance floor.
@@ -77,36 +83,59 @@ pub struct Restrictions {
     pub markets: bool,
     /// It targets only some surfaces.
     pub surfaces: bool,
+    /// Its floors are the lowest that are allowed.
+    pub lowest_floor: bool,
+    /// Its price is the highest that is allowed, or it has none.
+    pub highest_price: bool,
+    /// Its boost cap is the highest that is allowed.
+    pub highest_boost_cap: bool,
+    /// Its frequency cap is the highest that is allowed.
+    pub highest_frequency_cap: bool,
 }
 
-impl From<&Spec> for Restrictions {
-    fn from(spec: &Spec) -> Self {
-        let floor = spec.relevance_floor > 0.0 || spec.relative_floor > 0.0;
-        Self { floor, markets: !spec.markets.is_empty(), surfaces: !spec.surfaces.is_empty() }
+impl Restrictions {
+    /// Those of a campaign whose owner has these terms in force.
+    pub fn of(spec: &Spec, terms: Option<&OwnerTerms>) -> Self {
+        let max_boost_cap = terms.map_or(BOOST_CAP_MAX, OwnerTerms::max_boost_cap);
+        let terms = terms.copied().unwrap_or_default();
+        let max_price_micros = terms.max_price_micros();
+        let max_frequency_cap = terms.max_frequency_cap();
+        Self {
+            floor: spec.relevance_floor > 0.0 || spec.relative_floor > 0.0,
+            markets: !spec.markets.is_empty(),
+            surfaces: !spec.surfaces.is_empty(),
+            lowest_floor: spec.relevance_floor <= terms.min_relevance_floor()
+                && spec.relative_floor <= terms.min_relative_floor(),
+            highest_price: spec.counts_plays || max_price_micros > 0 && spec.price_micros >= max_price_micros,
+            highest_boost_cap: spec.boost_cap >= max_boost_cap,
+            highest_frequency_cap: max_frequency_cap > 0 && spec.frequency_cap >= max_frequency_cap,
+        }
     }
 }
 
-impl From<&CampaignSpec> for Restrictions {
-    fn from(spec: &CampaignSpec) -> Self {
-        let floor = spec.relevance_floor > 0.0 || spec.relative_floor > 0.0;
-        Self { floor, markets: !spec.markets.is_empty(), surfaces: !spec.surfaces.is_empty() }
-    }
-}
-
-/// The advice for a condition, without the remedies that would loosen a restriction which the campaign lacks.
+/// The advice for a condition, without the changes that would be of no use to this campaign or that its owner may not make.
 pub fn fitted(condition: DeliveryCondition, has: Restrictions) -> Advice {
     use DeliveryCondition::*;
     let usual = of(condition);
+    let only = |remedy: &'static str| Advice { remedy, technical: remedy, ..usual };
     match condition {
         RelevanceFloor if !has.floor => Advice {
             obstacle: "The service rates its tracks with invalid values.",
             remedy: TELL,
             technical: "Have the ranker send relevances from 0 to 1,000,000. A sigmoid turns any score into one.",
         },
+        RelevanceFloor if has.lowest_floor => only(BETTER_TRACKS),
+        ListenerCost if has.highest_price => only(BETTER_TRACKS),
+        Price if has.highest_price => only("Choose other tracks, or lower the budget."),
+        WithinReach | PromotedShare if has.highest_boost_cap => only(BETTER_TRACKS),
+        OffersClaimed if has.highest_boost_cap => Advice {
+            remedy: BETTER_TRACKS,
+            technical: "Promote tracks that fit more listeners. Check that the ranker's model uses the scores.",
+            ..usual
+        },
+        FrequencyCap if has.highest_frequency_cap => only(WIDEN),
         TrackQuality if !has.floor => Advice { technical: "Promote other tracks.", ..usual },
-        FrequencyCap if !has.markets => {
-            Advice { remedy: "Raise the frequency cap.", technical: "Raise the cap, or shorten its window.", ..usual }
-        }
+        FrequencyCap if !has.markets => only("Raise the frequency cap."),
         EnoughTraffic => {
             let technical = match (has.markets, has.surfaces) {
                 (true, true) => usual.technical,
@@ -181,11 +210,11 @@ pub fn of(condition: DeliveryCondition) -> Advice {
         FrequencyCap => (
             "Its listeners have reached the frequency cap.",
             "Raise the frequency cap, or add markets.",
-            "Raise the cap, shorten its window, or add markets.",
+            "Raise the frequency cap, or add markets.",
         ),
         ListenerLimit => (
             "It reaches more listeners than its frequency cap can count.",
-            "Shorten the frequency window, or split the campaign by markets.",
+            "Split the campaign by markets.",
             "Let the rankers send each listener's history, or shorten the cap's window.",
         ),
         Price => (
@@ -259,6 +288,30 @@ mod tests {
             for words in ["floor", "add markets", "markets or", "surfaces", "listener_cap"] {
                 assert!(!format!("{remedy} {technical}").contains(words), "{condition:?} has {words}");
             }
+        }
+    }
+
+    #[test]
+    fn advice_names_no_change_that_the_terms_forbid() {
+        let spec = Spec { price_micros: 5, boost_cap: 1.0, frequency_cap: 3, relative_floor: 0.5, ..Spec::default() };
+        let terms = OwnerTerms {
+            max_price_micros: Some(5),
+            max_boost_cap: Some(1.0),
+            max_frequency_cap: Some(3),
+            min_relative_floor: Some(0.5),
+            ..OwnerTerms::default()
+        };
+        for words in ["raise the price", "raise the boost cap", "raise the frequency cap", "lower its relevance floor"]
+        {
+            let is_advised = |terms: Option<&OwnerTerms>| {
+                let mut all = String::new();
+                for condition in (0..256).filter_map(|number| DeliveryCondition::try_from(number).ok()) {
+                    let Advice { remedy, technical, .. } = fitted(condition, Restrictions::of(&spec, terms));
+                    all += &format!("{remedy} {technical}").to_lowercase();
+                }
+                all.contains(words)
+            };
+            assert_eq!([is_advised(None), is_advised(Some(&terms))], [true, false], "{words}");
         }
     }
 

@@ -30,7 +30,7 @@ use andante_campaign::{
         schedule::{CALL_EVERY_MS, Moment},
     },
     explain::{Losses, projection::Delivery},
-    forecast::{Interval, Outlook},
+    forecast::{Interval, Limit, Outlook},
     proto::{CloseExpired, Command, Create, Holder, Outcome, Spec, Tick, Update, command},
     token::TRACK_MASK,
     traffic::Shape,
@@ -211,7 +211,11 @@ impl Cluster {
             is_limited: diagnosis.first().is_some(),
             ..Delivery::default()
         };
-        let offered = Outlook { plays: Interval { low: most, expected: most, high: most }, is_capped: false };
+        let offered = Outlook {
+            plays: Interval { low: most, expected: most, high: most },
+            is_capped: false,
+            limit: Limit::Budget,
+        };
         let (plays, _) = delivery.project(Some(offered)).expect("there is a forecast");
         plays
     }

@@ -96,12 +96,12 @@ pub fn expected(forecast: &Forecast) -> Option<String> {
     })
 }
 
-/// The largest budget or goal that can be delivered, if it is known and above 0. `money` writes an amount in micros.
+/// The largest budget or goal that later bookings will not take away, if it is known and above 0. `money` writes an amount in micros.
 pub fn deliverable(forecast: &Forecast, money: impl Fn(u64) -> String) -> Option<String> {
     let count = plays(&thousands(forecast.deliverable_plays));
     (is_known(forecast.limit()) && forecast.deliverable_plays > 0).then(|| match forecast.deliverable_micros {
-        0 => format!("The largest goal that is likely to be delivered is {count}."),
-        micros => format!("The largest budget that is likely to be delivered is {}, for {count}.", money(micros)),
+        0 => format!("The largest goal that stays sold is {count}."),
+        micros => format!("The largest budget that stays sold is {}, for {count}.", money(micros)),
     })
 }
 
@@ -196,6 +196,6 @@ mod tests {
         assert!(doubts(&forecast(ForecastLimit::Traffic, [80, 95, 100, 100]), money).is_empty());
         let short = forecast(ForecastLimit::Traffic, [8, 10, 12, 100]);
         let short = Forecast { deliverable_plays: 8, deliverable_micros: 160_000, ..short };
-        assert!(doubts(&short, money)[0].ends_with("likely to be delivered is 0.16, for 8 plays."));
+        assert!(doubts(&short, money)[0].ends_with("that stays sold is 0.16, for 8 plays."));
     }
 }

@@ -28,8 +28,8 @@ class Forecast:
         limit: What limits the plays, such as `budget`, `traffic`, `markets`, `rivals` or `too_little_traffic`.
         explanation: The same as a sentence.
         goal_plays: The plays that the budget or the goal asks for, or 0 if the campaign has neither.
-        deliverable_plays: The largest goal that is likely to be delivered.
-        deliverable_budget: The largest budget that is likely to be delivered. It is 0 without a price.
+        deliverable_plays: The largest goal that is likely to be delivered even if others book their suggestions later.
+        deliverable_budget: The budget for that goal. It is 0 without a price.
         delivered_plays: The plays that an existing campaign has already delivered.
         lost_plays: What booked campaigns would lose to all the campaigns that were forecast together.
         lost_by_campaign: The booked campaigns that would lose the most, as far as the access token may see them.

@@ -8,16 +8,18 @@ use andante_base::words::{self, counted};
 use andante_campaign::{
     book::CampaignState,
     day::Today,
-    explain::{Diagnosis, LostReason},
+    explain::{Diagnosis, LostReason, NO_TRAFFIC_MS, projection::Delivery},
     proto::{Bar, Counters, Kind, State},
 };
 use andante_files::value::{money_text, percent};
-use andante_rules::advice;
+use andante_rules::advice::{self, Restrictions};
 
 use super::{PacingView, daily_cap::LowCap};
 
 /// The barred tracks that a finding names.
 const BARS_NAMED: usize = 3;
+/// A minute without requests is an obstacle for a campaign that is on course only if it needs this many plays in that time.
+const SILENCE_PLAYS: f64 = 10.0;
 
 /// What a node knows about a campaign.
 pub struct Facts<'a> {
@@ -41,6 +43,10 @@ pub struct Facts<'a> {
     pub promoted_share: f64,
     /// The number of its tracks that listeners skip too often.
     pub tracks_held_back: usize,
+    /// What its settings and its owner's terms restrict.
+    pub restrictions: Restrictions,
+    /// Whether its owner has also opted in one of its tracks.
+    pub has_opted_in_tracks: bool,
 }
 
 /// One check for each condition, in their order.
@@ -72,13 +78,33 @@ pub fn all(facts: &Facts) -> Vec<DeliveryCheck> {
     conditions.into_iter().map(check_of).collect()
 }
 
+/// Lets the checks of the traffic pass for a campaign that is projected to deliver its budget. They rest on the last
+/// minutes, so they keep their findings, but they must not contradict the projection.
+pub fn pass_harmless(checks: &mut [DeliveryCheck], delivery: &Delivery) {
+    use Condition::*;
+    let needed_per_ms = (delivery.most - delivery.billed) / delivery.left_ms.max(1.0);
+    let is_silence_usual = needed_per_ms * (NO_TRAFFIC_MS as f64) < SILENCE_PLAYS;
+    for check in checks {
+        let is_harmless = match check.condition() {
+            TracksRequested | Markets | Surfaces => is_silence_usual,
+            RelevanceFloor | TrackQuality | ListenerCost | WithinReach | FrequencyCap | ListenerLimit | Price
+            | PromotedShare | OffersClaimed | EnoughTraffic => true,
+            _ => false,
+        };
+        if is_harmless && check.result() == CheckResult::Blocks {
+            check.set_result(CheckResult::Passes);
+            check.advice.clear();
+        }
+    }
+}
+
 fn check(condition: Condition, blocks: bool, finding: impl Into<String>) -> DeliveryCheck {
     advised(condition, blocks, finding, advice::of(condition).technical)
 }
 
-/// A check whose advice names only settings that the campaign has.
+/// A check whose advice names only changes that the campaign's owner can make.
 fn fitted(facts: &Facts, condition: Condition, blocks: bool, finding: String) -> DeliveryCheck {
-    advised(condition, blocks, finding, advice::fitted(condition, (&*facts.campaign.spec).into()).technical)
+    advised(condition, blocks, finding, advice::fitted(condition, facts.restrictions).technical)
 }
 
 /// A check with the advice for a special case of its condition.
@@ -215,6 +241,9 @@ pub fn of_blocked_tracks(
         let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
         return advised(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice::BARRED);
     }
+    if !blocks.iter().all(andante_base::blocked::is_confidential) {
+        return advised(Condition::TracksAllowed, blocked == tracks, finding, advice::OWN_BLOCK);
+    }
     check(Condition::TracksAllowed, blocked == tracks, finding)
 }
 
@@ -279,6 +308,12 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
     } else {
         "Its bids have only just begun.".to_owned()
     };
+    let heard = if facts.has_opted_in_tracks { "heard anyway or through its owner's opt-in" } else { "heard anyway" };
+    let reach_advice = match diagnosis.blocks(Organic) {
+        _ if facts.has_opted_in_tracks => advice::OWN_OPT_IN,
+        true => advice::HEARD_ANYWAY,
+        false => advice::fitted(Condition::WithinReach, facts.restrictions).technical,
+    };
     let over_share =
         percent::<0>(diagnosis.funnel.lost_share(PromotedShare).max(diagnosis.funnel.lost_share(SlateFull)));
     vec![
@@ -305,12 +340,12 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             Condition::WithinReach,
             diagnosis.blocks(Organic) || diagnosis.blocks(BoostCap),
             format!(
-                "{} of its candidates are heard anyway, and {} of the others need more than its boost cap of {}.",
+                "{} of its candidates are {heard}, and {} of the others need more than its boost cap of {}.",
                 lost(Organic),
                 lost(BoostCap),
                 spec.boost_cap
             ),
-            if diagnosis.blocks(Organic) { advice::HEARD_ANYWAY } else { advice::of(Condition::WithinReach).technical },
+            reach_advice,
         ),
         stage(Condition::FrequencyCap, FrequencyCap, cap),
         stage(
@@ -323,7 +358,8 @@ fn of_candidates(facts: &Facts, diagnosis: &Diagnosis) -> Vec<DeliveryCheck> {
             SharedTrack,
             format!("{} of its bids lose their track to an equal or higher price.", lost(SharedTrack)),
         ),
-        check(
+        fitted(
+            facts,
             Condition::PromotedShare,
             diagnosis.blocks(PromotedShare) || diagnosis.blocks(SlateFull),
             format!("{over_share} of its bids exceed the promoted share of {}.", percent::<0>(facts.promoted_share)),

@@ -145,7 +145,7 @@ pub async fn explain(
     let found = management.campaigns.find(name, deadline).await?.seen_by(&caller);
     let version = found.campaign.as_ref().map(|view| view.campaign.incarnation);
     let checklist = match &found.campaign {
-        Some(view) => management.diagnoses.checklist(&view.campaign, deadline).await?,
+        Some(_) => management.diagnoses.checklist(name, deadline).await?,
         None => None,
     };
     // The campaign may have been deleted or given to another owner meanwhile.

@@ -201,7 +201,7 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
     let client = &visit.client;
     let name = visit.query.get("name");
     // Reports and lift without a name would cover all campaigns, so the name is checked first.
-    let campaign = visit.campaign(name).await?;
+    let mut campaign = visit.campaign(name).await?;
     let request = |audience| GetReportRequest { campaign: name.to_owned(), audience, ..Default::default() };
     let (explain, reports, audience, lift, changes) = tokio::join!(
         within(PART_MAX, client.explain_campaign(ExplainCampaignRequest { name: name.to_owned() })),
@@ -212,6 +212,12 @@ async fn read(visit: &Visit) -> Result<Data, Problem> {
     );
     let mut missing = Missing::of(visit);
     let explain = missing.note("the delivery checklist", explain);
+    // The checklist has renewed the node's judgement. The badge and the verdict must be those of its projection.
+    if explain.is_some()
+        && let Ok(judged) = within(PART_MAX, client.get_campaign(name)).await
+    {
+        campaign = judged;
+    }
     let parts = REPORTS.iter().map(|by| match by {
         ReportDimension::Day | ReportDimension::Hour => "the charts",
         _ => "the results",

@@ -1,11 +1,9 @@
 //! How a campaign is doing and what to do about it, in words for somebody who does not know how the service works.
 
-use andante_api::v1::{
-    AttentionKind, Campaign, CampaignPhase, CampaignSpec, CheckResult, DeliveryCondition, ExplainCampaignResponse,
-};
-use andante_campaign::explain::{LostReason, Pace, attention};
-use andante_rules::advice::{self, Advice, WIDEN};
-use andante_ui_shared::campaign::list::{self, counts_plays, pace, progress};
+use andante_api::v1::{Campaign, CampaignPhase, CampaignSpec, CheckResult, DeliveryCondition, ExplainCampaignResponse};
+use andante_campaign::explain::Pace;
+use andante_rules::advice;
+use andante_ui_shared::campaign::list::{counts_plays, pace, progress};
 
 use super::{
     dates,
@@ -61,62 +59,47 @@ pub(super) fn of(
     }
 }
 
-/// The verdict of a scheduled or running campaign.
+/// The verdict of a scheduled or running campaign. Only the node's judgement warns and gives advice.
 fn of_open(
     campaign: &Campaign,
     spec: &CampaignSpec,
     explained: Option<&ExplainCampaignResponse>,
     limit: &str,
 ) -> Option<Verdict> {
-    let is_opt_in = campaign.opt_in_artist.is_some();
-    let pace = pace(campaign);
-    let checks = explained.iter().flat_map(|explained| &explained.checks);
-    let mut blocking = checks.filter(|check| check.result() == CheckResult::Blocks).map(|check| check.condition());
-    let condition = blocking.find(|condition| *condition != DeliveryCondition::InFlight);
-    let obstacle = condition.map(|condition| advice::fitted(condition, spec.into()));
-    let lacks_listeners = condition == Some(DeliveryCondition::TracksRequested);
-    if let list::Verdict::NeedsAttention(attention) = list::verdict(campaign) {
-        // A block holds now, as the checklist's obstacle does. Any other reason covers the whole flight.
-        let block = obstacle.filter(|_| attention.kind() == AttentionKind::Blocked);
-        let remedy = block.map_or(attention.advice.as_str(), |advice| advice.remedy);
-        return told("warn", "The campaign needs attention.", &format!("{} {remedy}", attention.reason));
+    if let Some(attention) = &campaign.attention {
+        return told("warn", "The campaign needs attention.", &format!("{} {}", attention.reason, attention.advice));
     }
     let explained = explained?;
-    let plays = |micros: u64| micros as f64 / if explained.counts_plays { 1.0 } else { spec.price_micros as f64 };
-    // The page warns before a flag is raised, so it uses the limit at which a flag is cleared.
-    let is_short = explained.projection.as_ref().is_some_and(|projection| {
-        projection.known && attention::is_short(plays(projection.high_micros), plays(explained.budget_micros), true)
-    });
-    if is_short {
-        let remedy = obstacle.map_or(WIDEN, |advice| advice.remedy);
-        let expected = share(explained.projected_micros, explained.budget_micros);
-        return told("warn", &format!("The campaign is expected to deliver only {expected} of its {limit}."), remedy);
+    let mut condition = None;
+    for check in &explained.checks {
+        if check.result() == CheckResult::Blocks && check.condition() != DeliveryCondition::InFlight {
+            condition = Some(check.condition());
+            break;
+        }
     }
-    if let Some(Advice { obstacle: cause, remedy, .. }) = obstacle {
-        return match pace {
-            // The owner of an opt-in has no settings to change.
-            _ if is_opt_in => told("info", cause, ""),
-            Some(Pace::Behind) => told("warn", "The campaign is behind its plan.", &format!("{cause} {remedy}")),
-            Some(_) if progress(campaign).0 == 0 && lacks_listeners => {
-                told("info", "The campaign is booked, and waits for its first listeners.", "")
-            }
-            Some(_) if progress(campaign).0 == 0 => told("info", cause, remedy),
-            Some(_) => told("info", "The campaign has kept up with its plan so far.", &format!("{cause} {remedy}")),
-            None => told("warn", cause, remedy),
-        };
+    let obstacle = condition.map_or("", |condition| advice::of(condition).obstacle);
+    let ExplainCampaignResponse { projected_micros, budget_micros, .. } = *explained;
+    let is_projected = explained.projection.as_ref().is_some_and(|projection| projection.known);
+    if is_projected && Pace::of(projected_micros, budget_micros, spec.price_micros, budget_micros) == Pace::Behind {
+        let expected = share(projected_micros, budget_micros);
+        return told("info", &format!("The campaign is expected to deliver {expected} of its {limit}."), obstacle);
     }
-    match pace {
+    let awaits_listeners = progress(campaign).0 == 0 && condition == Some(DeliveryCondition::TracksRequested);
+    match pace(campaign) {
         _ if campaign.phase() == CampaignPhase::Scheduled => {
-            told("info", &format!("The campaign starts on {}.", dates::start(spec.start_ms, &spec.time_zone)), "")
+            told("info", &format!("The campaign starts on {}.", dates::start(spec.start_ms, &spec.time_zone)), obstacle)
         }
-        Some(Pace::Behind) if campaign.explanation == LostReason::CatchingUp.text() => {
-            told("info", "The campaign is behind its plan, but nothing blocks it now.", "")
+        Some(Pace::Behind) if is_projected => {
+            told("info", "The campaign is behind its plan, but is expected to catch up.", obstacle)
         }
-        Some(Pace::Behind) => told("info", "The campaign is behind its plan.", ""),
+        Some(Pace::Behind) => told("info", "The campaign is behind its plan.", obstacle),
+        Some(_) if awaits_listeners => told("info", "The campaign is booked, and waits for its first listeners.", ""),
+        Some(_) if condition.is_some() => told("info", "The campaign has kept up with its plan so far.", obstacle),
         Some(Pace::Ahead) => {
             told("ok", "The campaign is ahead of its plan.", &format!("It never exceeds its {limit}."))
         }
         Some(Pace::OnPlan) => told("ok", "The campaign is on plan.", ""),
+        None if condition.is_some() => told("info", obstacle, ""),
         None => told("ok", "Nothing blocks this campaign.", ""),
     }
 }
@@ -143,10 +126,10 @@ mod tests {
     #[test]
     fn a_verdict_reassures_only_if_the_checks_and_the_projection_allow_it() {
         use CampaignPhase::{Finished, Running, Scheduled};
-        let projected = |known, high_micros| ExplainCampaignResponse {
+        let projected = |known, projected_micros| ExplainCampaignResponse {
             budget_micros: 1_000,
-            projected_micros: 500,
-            projection: Some(Projection { known, high_micros, ..Default::default() }),
+            projected_micros,
+            projection: Some(Projection { known, high_micros: 1_000, ..Default::default() }),
             ..Default::default()
         };
         let blocked = |condition: DeliveryCondition| ExplainCampaignResponse {
@@ -162,7 +145,7 @@ mod tests {
         let short = ExplainCampaignResponse { shortfall, ..Default::default() };
         for (phase, explained, tone, start) in [
             (Running, projected(true, 1_000), "ok", "The campaign is on plan."),
-            (Running, projected(true, 600), "warn", "The campaign is expected to deliver only 50 % of its budget."),
+            (Running, projected(true, 920), "info", "The campaign is expected to deliver 92 % of its budget."),
             (
                 Running,
                 blocked(DeliveryCondition::Price),

@@ -146,7 +146,7 @@ impl Panel {
             (Some(micros), amount) if micros < amount && !has_goal => {
                 (micros, format!("that your credit allows. The tracks could deliver {}", text::money(amount, currency)))
             }
-            (_, amount) => (amount, "that is likely to be delivered".to_owned()),
+            (_, amount) => (amount, "that later bookings will not take away".to_owned()),
         };
         let shown = |amount| if has_goal { counted(amount, "play") } else { text::money(amount, currency) };
         self.figures.push([format!("Largest {noun}"), shown(amount), hint]);
@@ -240,7 +240,7 @@ impl Panel {
         };
         if forecast.deliverable_micros > 0 && forecast.limit() != ForecastLimit::Budget {
             let largest = text::money(rounded_down(forecast.deliverable_micros), currency);
-            parts.push(format!("the largest budget that is likely to be delivered is {largest}"));
+            parts.push(format!("the largest budget that stays sold is {largest}"));
         }
         parts.extend(forecast.gaps.clone().unwrap_or_default().warnings);
         let has_doubt = forecast.limit() != ForecastLimit::Budget || parts.len() > 1;
@@ -262,10 +262,12 @@ fn verdict(forecast: &Forecast, noun: &str) -> (&'static str, String) {
         ForecastLimit::TooLittleTraffic => ("warn", text::sentence(&forecast.explanation)),
         _ if forecast.high_plays == 0 => ("warn", "No plays are expected.".to_owned()),
         _ if forecast.goal_plays == 0 => ("", String::new()),
-        _ if forecast.goal_plays <= forecast.deliverable_plays => {
+        _ if forecast.goal_plays <= forecast.deliverable_plays && forecast.limit() == ForecastLimit::Budget => {
             ("ok", format!("This {noun} is likely to be delivered."))
         }
-        ForecastLimit::Budget => ("info", format!("This {noun} may be delivered, but it is close to the limit.")),
+        ForecastLimit::Budget => {
+            ("info", format!("This {noun} may be delivered, but later bookings could take a part of it."))
+        }
         _ => match u128::from(forecast.expected_plays) * 100 / u128::from(forecast.goal_plays) {
             0 => ("warn", format!("Less than 1\u{a0}% of this {noun} is expected to be delivered.")),
             share => ("warn", format!("Only about {share}\u{a0}% of this {noun} is expected to be delivered.")),

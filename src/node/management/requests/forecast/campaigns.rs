@@ -94,6 +94,7 @@ pub async fn forecast(
         let prediction = &forecast.answer.predictions[at];
         let tracks = reply::Tracks::of(asker, &plan.spec, campaign, prediction).await;
         let mut gaps = tracks.gaps(&forecast.basis, &lookup);
+        gaps.warnings.extend(reply::booking_warnings(campaign, prediction));
         gaps.warnings.extend(plan.refusal.clone());
         forecasts.push(v1::Forecast {
             name: name_of(request).to_owned(),

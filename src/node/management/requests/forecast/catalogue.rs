@@ -84,6 +84,18 @@ pub async fn opt_in(
     let plays = prediction.supply.unwrap_or_default();
     let organic_plays: f64 = prediction.tracks.iter().map(|track| track.organic_plays).sum();
     let period_ms = spec.end_ms - spec.start_ms;
+    let mut gaps = tracks.gaps(&forecast.basis, &lookup);
+    let mut booked = 0;
+    for &track in &campaign.bidder.tracks {
+        checkpoint().await;
+        booked += usize::from(management.campaigns.promotion_of(&spec.owner, track).is_booked);
+    }
+    if booked > 0 {
+        gaps.warnings.push(format!(
+            "The owner's campaigns also promote {booked} of these tracks. A campaign never pays for plays that the \
+             opt-in gives its tracks, so it may deliver far less."
+        ));
+    }
     Ok(v1::ForecastOptInResponse {
         limit: reply::limit(prediction.limit).into(),
         explanation: reply::explanation(prediction, campaign, false).to_owned(),
@@ -94,7 +106,7 @@ pub async fn opt_in(
         lift: reply::lift(plays.expected, organic_plays),
         period_ms,
         track_count: spec.tracks.len() as u64,
-        gaps: Some(tracks.gaps(&forecast.basis, &lookup)),
+        gaps: Some(gaps),
         tracks: tracks.best(&lookup, reply::TRACKS_LISTED),
         basis: Some(reply::basis(asker, &forecast.basis, period_ms)),
     })
@@ -131,7 +143,10 @@ pub async fn suggest(
     let (lookup, forecast) = Box::pin(forecast(asker, Question::Suggestion, &mut spec, &names, ("", ""))).await?;
     let campaign = &forecast.asked[0];
     let prediction = &forecast.answer.predictions[0];
-    let is_promoted = |id: &str| asker.management.forecasts.promotes(&spec.owner, track_key(id));
+    let is_promoted = |id: &str| {
+        let promotion = management.campaigns.promotion_of(&spec.owner, track_key(id));
+        promotion.is_booked || promotion.is_opted_in
+    };
     let mut tracks = reply::Tracks::of(asker, &spec, campaign, prediction).await;
     let mut kept = Vec::new();
     for (id, track) in std::mem::take(&mut tracks.predicted) {

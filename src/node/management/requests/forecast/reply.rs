@@ -32,7 +32,7 @@ pub(super) fn limit(limit: Limit) -> ForecastLimit {
         Limit::RelevanceFloor => ForecastLimit::RelevanceFloor,
         Limit::FrequencyCap => ForecastLimit::FrequencyCap,
         Limit::DailyCap => ForecastLimit::DailyCap,
-        Limit::Rivals => ForecastLimit::Rivals,
+        Limit::Rivals | Limit::OwnOptIn => ForecastLimit::Rivals,
         Limit::ListenerCost => ForecastLimit::ListenerCost,
         Limit::Blocked => ForecastLimit::Blocked,
         Limit::NotRunning => ForecastLimit::NotRunning,
@@ -65,6 +65,7 @@ pub(super) fn explanation(prediction: &Prediction, campaign: &Campaign, is_safe:
         Limit::FrequencyCap => "The same listeners would get these tracks more often than the frequency cap allows.",
         Limit::DailyCap => "The daily cap allows no more within these dates.",
         Limit::Rivals => "Other promotion competes for the same tracks, or for the same places in listeners' queues.",
+        Limit::OwnOptIn => "The owner's opt-in already gives these tracks many of the plays that promotion can add.",
         Limit::ListenerCost if campaign.bidder.is_opt_in && gets_none => {
             "The service leaves no room for opt-ins where these tracks are recommended."
         }
@@ -78,6 +79,26 @@ pub(super) fn explanation(prediction: &Prediction, campaign: &Campaign, is_safe:
         Limit::Blocked => "The tracks that are recommended most may not be promoted by this owner.",
         Limit::NotRunning => "The campaign is paused or over, so it gets no more plays.",
     }
+}
+
+/// What a label should know of other promotion before it books.
+pub(super) fn booking_warnings(campaign: &Campaign, prediction: &Prediction) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !prediction.sold_out.is_empty() {
+        let surfaces = quoted(&prediction.sold_out, prediction.sold_out.len());
+        warnings.push(format!(
+            "Promotion on {surfaces} is sold out for these dates, so no further budget is safe. You can still book \
+             one, but it competes with the campaigns that are booked already."
+        ));
+    }
+    if !campaign.opted_in.is_empty() {
+        warnings.push(format!(
+            "The owner has also opted in {} of these tracks. A campaign never pays for plays that the opt-in gives its \
+             tracks, so it gets only the rest.",
+            campaign.opted_in.len()
+        ));
+    }
+    warnings
 }
 
 /// The added plays as a share of those without promotion.

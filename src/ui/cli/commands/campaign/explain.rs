@@ -1,7 +1,7 @@
 //! `andante campaign explain`.
 
 use andante_api::v1::{
-    Attention, CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, Projection, Shortfall, TrackQuality,
+    CheckResult, ExplainCampaignRequest, ExplainCampaignResponse, Projection, Shortfall, TrackQuality,
 };
 use andante_campaign::explain::Pace;
 use andante_ui_shared::{
@@ -37,7 +37,8 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let ids = ids.collect();
     let titles = Titles::read(&client, ids).await;
     shown.tracks.iter_mut().for_each(|track| track.track_id = titles.show(&track.track_id));
-    output.result(&to_json(&explained)?, |_| describe(&shown, pace(&campaign)) + &attention(&shown, verdict(&campaign)))
+    output
+        .result(&to_json(&explained)?, |_| describe(&shown, pace(&campaign)) + &conclusion(&shown, verdict(&campaign)))
 }
 
 /// The response, with null for a projection that is not known.
@@ -96,25 +97,36 @@ fn describe(explained: &ExplainCampaignResponse, pace: Option<Pace>) -> String {
     if let Some(Shortfall { reason, advice, .. }) = &explained.shortfall {
         lines.push(format!("fell short {}", in_line(reason)));
         lines.extend((!advice.is_empty()).then(|| format!("advice     {}", in_line(advice))));
-        return lines.join("\n");
-    }
-    match explained.checks.iter().find(|check| check.result() == CheckResult::Blocks) {
-        Some(first) => {
-            lines.push(format!("blocked    {}: {}", condition(first), in_line(&first.finding)));
-            lines.push(format!("advice     {}", in_line(&first.advice)));
-        }
-        None if explained.explanation.is_empty() => lines.push("verdict    nothing blocks the campaign".into()),
-        None => lines.push(format!("verdict    {}", in_line(&explained.explanation))),
     }
     lines.join("\n")
 }
 
-/// The last lines for a campaign that needs attention. The advice of a condition that blocks is more exact, so it stands alone.
-fn attention(explained: &ExplainCampaignResponse, verdict: Verdict<'_>) -> String {
-    let Verdict::NeedsAttention(Attention { reason, advice, .. }) = verdict else { return String::new() };
-    let is_advised = advice.is_empty() || explained.checks.iter().any(|check| check.result() == CheckResult::Blocks);
-    let advice = if is_advised { String::new() } else { format!("\nadvice     {}", in_line(advice)) };
-    format!("\nattention  {}{advice}", in_line(reason))
+/// The last lines. A campaign that needs attention gets the advice for its main cause, as in the lists and the console.
+fn conclusion(explained: &ExplainCampaignResponse, verdict: Verdict<'_>) -> String {
+    if explained.shortfall.is_some() {
+        return String::new();
+    }
+    let mut text = String::new();
+    let mut advice = "";
+    if let Some(first) = explained.checks.iter().find(|check| check.result() == CheckResult::Blocks) {
+        text += &format!("\nblocked    {}: {}", condition(first), in_line(&first.finding));
+        advice = &first.advice;
+    }
+    if let Verdict::NeedsAttention(attention) = verdict {
+        if !advice.is_empty() && advice != attention.advice {
+            text += &format!("\n           {}", in_line(advice));
+        }
+        text += &format!("\nattention  {}", in_line(&attention.reason));
+        advice = &attention.advice;
+    }
+    if !advice.is_empty() {
+        text += &format!("\nadvice     {}", in_line(advice));
+    }
+    match &explained.explanation[..] {
+        _ if !text.is_empty() => text,
+        "" => "\nverdict    nothing blocks the campaign".to_owned(),
+        explanation => format!("\nverdict    {}", in_line(explanation)),
+    }
 }
 
 fn tracks(tracks: &[TrackQuality]) -> String {
@@ -141,7 +153,7 @@ fn tracks(tracks: &[TrackQuality]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use andante_api::v1::{DeliveryCheck, DeliveryCondition};
+    use andante_api::v1::{Attention, DeliveryCheck, DeliveryCondition};
 
     use super::*;
 
@@ -165,7 +177,8 @@ mod tests {
             (finished, Some(4), "the plan is at 0 plays\nfell short It was paused."),
         ] {
             assert_eq!(to_json(&explained).expect("writes")["projected_micros"].as_u64(), json);
-            assert!(describe(&explained, None).contains(text), "{}", describe(&explained, None));
+            let shown = describe(&explained, None) + &conclusion(&explained, Verdict::Unplanned);
+            assert!(shown.contains(text), "{shown}");
         }
     }
 
@@ -174,10 +187,10 @@ mod tests {
         let flag = Attention { reason: "It lags.".into(), advice: "Add tracks.".into(), ..Default::default() };
         let explained = ExplainCampaignResponse::default();
         assert_eq!(
-            attention(&explained, Verdict::NeedsAttention(&flag)),
+            conclusion(&explained, Verdict::NeedsAttention(&flag)),
             "\nattention  It lags.\nadvice     Add tracks."
         );
-        assert_eq!(attention(&explained, Verdict::Paced(Pace::Behind)), "");
+        assert_eq!(conclusion(&explained, Verdict::Paced(Pace::Behind)), "\nverdict    nothing blocks the campaign");
     }
 
     #[test]
@@ -203,7 +216,7 @@ mod tests {
             tracks: vec![track; 11],
             ..Default::default()
         };
-        let shown = describe(&explained, Some(Pace::Behind));
+        let shown = describe(&explained, Some(Pace::Behind)) + &conclusion(&explained, Verdict::Paced(Pace::Behind));
         let end = "--json also lists the other 1 track
 settled    1.24, and the plan is at 12.34
 projected  5.00 of 50.00 (10 %), if nothing changes
@@ -221,6 +234,6 @@ advice     Change b.";
         let end = "delivered  7 plays. An opt-in has no goal and no plan
 floor      the artist is below the floor, so the boost is multiplied by 1.80
 verdict    nothing blocks the campaign";
-        assert!(describe(&opt_in, None).ends_with(end));
+        assert!((describe(&opt_in, None) + &conclusion(&opt_in, Verdict::Unplanned)).ends_with(end));
     }
 }
