@@ -154,6 +154,7 @@ pub struct Traffic {
     prior: Arc<Shape>,
     /// The prior until the first hour is over.
     shape: Arc<Shape>,
+    flight_ms: u64,
     window_ms: f64,
     /// Decayed count of opportunities, and the mass of the time in which they came.
     level: Ratio,
@@ -195,6 +196,7 @@ impl Traffic {
         let mut traffic = Traffic {
             shape: prior.clone(),
             prior,
+            flight_ms,
             window_ms: window_ms(flight_ms),
             level: Ratio::default(),
             days: Default::default(),
@@ -229,7 +231,7 @@ impl Traffic {
         traffic.last_ms = Some(parts.last_ms).filter(|ms| *ms > 0);
         traffic.is_restored = true;
         traffic.rhythm = parts.rhythm.clone();
-        traffic.batches = traffic.rhythm.batches();
+        traffic.batches = traffic.rhythm.batches(flight_ms);
         traffic
     }
 
@@ -249,6 +251,7 @@ impl Traffic {
 
     /// The flight's length changed.
     pub fn set_flight(&mut self, flight_ms: u64) {
+        self.flight_ms = flight_ms;
         self.window_ms = window_ms(flight_ms);
     }
 
@@ -261,8 +264,8 @@ impl Traffic {
         let counted_ms = elapsed_ms.min(self.usual_pause_max_ms());
         if n > 0 {
             let pause_min_ms = LONG_PAUSE_MS.min(PAUSE_SHARE_OF_WINDOW * self.window_ms);
-            self.rhythm.observe(elapsed_ms as f64, n as f64, pause_min_ms);
-            self.batches = self.rhythm.batches();
+            self.rhythm.observe(elapsed_ms as f64, n as f64, pause_min_ms, self.flight_ms);
+            self.batches = self.rhythm.batches(self.flight_ms);
         }
         let Some(last_ms) = last_ms else {
             self.last_ms = Some(now_ms);

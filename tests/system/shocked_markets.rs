@@ -108,6 +108,19 @@ fn batches_deliver_also_if_their_slates_are_played_many_hours_later() {
     assert!(delivered >= 0.95);
 }
 
+#[test]
+fn a_job_on_mondays_and_thursdays_spends_from_its_second_run_on() {
+    let runs = Batches { first_ms: 3 * HOUR_MS, lasts_ms: HOUR_MS, ..Batches::default() }.on_mondays_and_thursdays();
+    for (days, cost_ratio_max) in [(14, 1.7), (28, 1.3)] {
+        let shocks = Shocks { batches: Some(runs), ..Shocks::default() };
+        let options = Options { optimum_slates: 5_000, reports: Reports::Complete, ..market(days, shocks) };
+        let (delivered, found) = play(&format!("twice a week for {days} days"), &options);
+        let cost_ratio = found.cost_ratio.unwrap();
+        println!("twice a week for {days} days: {cost_ratio:.2} times the listener cost of the optimum");
+        assert!(cost_ratio <= cost_ratio_max && delivered >= 0.97);
+    }
+}
+
 /// The recipe of the ranker's guide, with a service that leaves out its last step.
 #[test]
 fn stored_slates_deliver_with_a_short_hold_although_most_are_never_played() {

@@ -34,6 +34,11 @@ const FIRST_BATCH_MAX_MS: f64 = 12.0 * HOUR_MS as f64;
 const SHORT_CYCLE_MAX_MS: f64 = 12.5 * HOUR_MS as f64;
 const CALENDAR_PERIODS_MS: [f64; 3] = [DAY_MS as f64, 2.0 * DAY_MS as f64, 7.0 * DAY_MS as f64];
 const CALENDAR_TOLERANCE: f64 = 0.15;
+/// A job that runs twice a week has cycles of three and four days. A launch often follows its trial after as many days, so
+/// such a cycle counts only if it ends at the time of day at which it began, and if the flight has room for three runs.
+const HALF_WEEK_PERIODS_MS: [f64; 2] = [3.0 * DAY_MS as f64, 4.0 * DAY_MS as f64];
+const HALF_WEEK_TOLERANCE_MS: f64 = 1.5 * HOUR_MS as f64;
+const HALF_WEEK_FLIGHT_MIN_MS: u64 = 3 * 7 * DAY_MS / 2;
 /// Traffic beyond this multiple of the largest batch is of another kind, such as a launch after some trial requests. The
 /// first limit applies while only one batch is known.
 const FIRST_GROWTH_MAX: f64 = 1.5;
@@ -67,7 +72,7 @@ pub struct Batches {
 
 impl Rhythm {
     /// Counts opportunities that have come this long after the previous ones. A pause lasts at least `pause_min_ms`.
-    pub(super) fn observe(&mut self, elapsed_ms: f64, count: f64, pause_min_ms: f64) {
+    pub(super) fn observe(&mut self, elapsed_ms: f64, count: f64, pause_min_ms: f64, flight_ms: u64) {
         let state = &mut self.0;
         let elapsed_ms = if state.count > 0.0 { elapsed_ms } else { 0.0 };
         state.length_ms += elapsed_ms;
@@ -87,7 +92,7 @@ impl Rhythm {
         if state.rise_count >= BEGINNING_MIN.max(BEGINNING_SHARE * (state.count - state.rise_count)) {
             self.end_lull(pause_min_ms);
         }
-        self.0.ahead_ms = match self.batches() {
+        self.0.ahead_ms = match self.batches(flight_ms) {
             Some(of) => (of.ahead_ms + count * of.period_ms / of.opportunities).min(of.longest_ms),
             None => 0.0,
         };
@@ -125,7 +130,7 @@ impl Rhythm {
     }
 
     /// The batches, if traffic comes in batches.
-    pub(super) fn batches(&self) -> Option<Batches> {
+    pub(super) fn batches(&self, flight_ms: u64) -> Option<Batches> {
         // Steady traffic that came before the batches does not count.
         let cycles = &self.0.cycles[self.0.cycles.iter().position(is_batch)?..];
         let sum = |of: fn(&TrafficCycle) -> f32| f64::from(cycles.iter().map(of).sum::<f32>());
@@ -138,7 +143,7 @@ impl Rhythm {
         let is_batched = match cycles.iter().filter(|cycle| is_batch(cycle)).count() {
             1 => {
                 self.0.cycles.len() == 1
-                    && may_be_first_batch(&cycles[0])
+                    && may_be_first_batch(&cycles[0], flight_ms)
                     && pauses_ms >= PAUSE_RATIO * busy_ms
                     && self.0.count <= FIRST_GROWTH_MAX * most(|cycle| cycle.count)
             }
@@ -189,11 +194,13 @@ fn is_batch(cycle: &TrafficCycle) -> bool {
     f64::from(cycle.pause_ms / cycle.batch_ms) >= if is_empty { EMPTY_PAUSE_RATIO } else { PAUSE_RATIO }
 }
 
-fn may_be_first_batch(cycle: &TrafficCycle) -> bool {
+fn may_be_first_batch(cycle: &TrafficCycle, flight_ms: u64) -> bool {
     let length_ms = f64::from(cycle.batch_ms + cycle.pause_ms);
     let is_near = |period_ms: &f64| (length_ms / period_ms - 1.0).abs() <= CALENDAR_TOLERANCE;
     let is_usual_period = length_ms <= SHORT_CYCLE_MAX_MS || CALENDAR_PERIODS_MS.iter().any(is_near);
-    is_usual_period && f64::from(cycle.batch_ms) <= FIRST_BATCH_MAX_MS
+    let is_on_time = |period_ms: &f64| (length_ms - period_ms).abs() <= HALF_WEEK_TOLERANCE_MS;
+    let is_half_week = flight_ms >= HALF_WEEK_FLIGHT_MIN_MS && HALF_WEEK_PERIODS_MS.iter().any(is_on_time);
+    (is_usual_period || is_half_week) && f64::from(cycle.batch_ms) <= FIRST_BATCH_MAX_MS
 }
 
 /// The sum of the pauses. None counts for more than the second longest pause of a batch, so that one outage cannot turn
@@ -217,17 +224,18 @@ mod tests {
     const MINUTE_MS: f64 = 60_000.0;
     const DAY: u32 = 24 * 60;
 
-    /// The rhythm after each minute with traffic.
+    /// The rhythm after each minute with traffic, in a flight of this many minutes.
     fn play(minutes: u32, mut opportunities: impl FnMut(u32) -> u32) -> Vec<Option<Batches>> {
         let mut rhythm = Rhythm::default();
         let mut found = Vec::new();
         let mut last = 0;
+        let flight_ms = u64::from(minutes) * 60_000;
         for minute in 0..minutes {
             let count = opportunities(minute);
             if count > 0 {
-                rhythm.observe(f64::from(minute - last) * MINUTE_MS, count.into(), 30.0 * MINUTE_MS);
+                rhythm.observe(f64::from(minute - last) * MINUTE_MS, count.into(), 30.0 * MINUTE_MS, flight_ms);
                 rhythm = Rhythm::restore(rhythm.stored());
-                found.push(rhythm.batches());
+                found.push(rhythm.batches(flight_ms));
                 last = minute;
             }
         }
@@ -258,6 +266,16 @@ mod tests {
             ("sparse", play(90 * DAY, |_| rng.random_bool(0.005).into())),
         ] {
             assert_eq!(found.into_iter().flatten().next(), None, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_second_run_of_a_job_on_two_weekdays_is_a_batch_but_a_launch_at_another_hour_is_not() {
+        for days in [3, 4] {
+            let found = play(14 * DAY, |minute| if minute % (7 * DAY) % (days * DAY) < 60 { 100 } else { 0 });
+            assert!(found[70..120].iter().all(Option::is_some), "after {days} days");
+            let found = play(14 * DAY, |minute| if (120..days * DAY + 180).contains(&minute) { 0 } else { 50 });
+            assert_eq!(found.into_iter().flatten().next(), None, "after {days} days");
         }
     }
 

@@ -10,6 +10,7 @@ use super::{DAY_MS, world::Fate};
 use crate::{chance::uniform, week::Calendar};
 
 const MINUTE_MS: u64 = 60_000;
+const WEEK_MS: u64 = 7 * DAY_MS;
 /// A log or a backlog takes this long to read.
 const READING_MS: u64 = HOUR_MS;
 /// A day's log is read this long after midnight.
@@ -61,12 +62,21 @@ pub struct Batches {
     pub first_ms: u64,
     /// The time from the beginning of one batch to that of the next.
     pub every_ms: u64,
+    /// Every second batch begins this much earlier. With 84 hours between batches, 12 give Mondays and Thursdays.
+    pub second_earlier_ms: u64,
     /// The length of a batch.
     pub lasts_ms: u64,
     /// A batch is smaller by up to this share, and begins later by up to a fifth of that share of its period.
     pub variation: f64,
     /// The share of the requests that come at any time instead.
     pub steady_share: f64,
+}
+
+impl Batches {
+    /// The same batches after three and four days in turn, as those of a job that runs on Mondays and Thursdays.
+    pub fn on_mondays_and_thursdays(self) -> Self {
+        Self { every_ms: WEEK_MS / 2, second_earlier_ms: DAY_MS / 2, ..self }
+    }
 }
 
 /// A lasting drop in the share of the placements that listeners reach.
@@ -132,6 +142,7 @@ impl Shocks {
             shocks.batches = Some(Batches {
                 first_ms: rng.random_range(0..every_ms - lasts_ms),
                 every_ms,
+                second_earlier_ms: 0,
                 lasts_ms,
                 variation: pick(&mut rng, &[0.0, 0.3]),
                 steady_share: pick(&mut rng, &[0.0, 0.0, 0.02, 0.2]),
@@ -161,6 +172,13 @@ impl Shocks {
             let from_ms = rng.random_range(0..flight_ms / 2);
             shocks.fewer_plays = Some(FewerPlays { from_ms, share: pick(&mut rng, &[0.2, 0.4]) });
         }
+        if let Some(batches) = &mut shocks.batches
+            && batches.every_ms == WEEK_MS
+            && rng.random_bool(0.5)
+        {
+            let first_ms = batches.first_ms / 2;
+            *batches = Batches { first_ms, lasts_ms: batches.lasts_ms / 2, ..*batches }.on_mondays_and_thursdays();
+        }
         shocks
     }
 
@@ -172,9 +190,12 @@ impl Shocks {
         if self.is_new_cluster {
             lines.push("the cluster has no earlier campaigns".into());
         }
-        if let Some(Batches { every_ms, lasts_ms, .. }) = self.batches {
+        if let Some(Batches { every_ms, second_earlier_ms, lasts_ms, .. }) = self.batches {
             let minutes = lasts_ms.div_ceil(MINUTE_MS);
             lines.push(format!("the ranker works for {minutes} min every {} hours", hours(every_ms)));
+            if second_earlier_ms > 0 {
+                lines.push(format!("every second batch begins {} hours earlier", hours(second_earlier_ms)));
+            }
         }
         lines.extend(self.outage_ms.iter().map(|ms| format!("no request comes {}", span(ms))));
         if self.played_within_ms > 0 {
@@ -207,13 +228,15 @@ impl Shocks {
         while (times.len() as u64) < visits {
             let since_start_ms = match self.batches.filter(|batches| !rng.random_bool(batches.steady_share)) {
                 None => calendar.at_ms(rng.random()) - flight.start,
-                Some(Batches { first_ms, every_ms, lasts_ms, variation, .. }) => {
+                Some(Batches { first_ms, every_ms, second_earlier_ms, lasts_ms, variation, .. }) => {
                     let batch = rng.random_range(0..(flight.end - flight.start).div_ceil(every_ms));
                     if rng.random_bool(variation * uniform(seed, batch, PLAYED)) {
                         continue;
                     }
                     let delay_ms = (variation / 5.0 * uniform(seed, batch, PLAY_TIME) * every_ms as f64) as u64;
-                    first_ms + batch * every_ms + delay_ms + rng.random_range(0..=lasts_ms)
+                    first_ms + batch * every_ms - batch % 2 * second_earlier_ms
+                        + delay_ms
+                        + rng.random_range(0..=lasts_ms)
                 }
             };
             let has_failed = self.outage_ms.as_ref().is_some_and(|outage| outage.contains(&since_start_ms));
