@@ -262,6 +262,41 @@ fn pinned_tracks_and_own_slates_change_who_is_displaced() {
     }
 }
 
+#[test]
+fn an_own_slate_follows_the_column_of_positions() {
+    for (header, row) in [
+        ("track_id,relevance,position", "T,L,b,0.9,\nT,L,c,1,2\nT,L,a,0.92,1"),
+        ("track_ids,relevances,positions", "T,L,b;c;a,0.9;1;0.92,-1;1;0"),
+    ] {
+        let options = with_one_campaign(Recording::read(&rows(&format!("at_ms,listener,{header}"), row)).unwrap());
+        let report = run(&Options { own_slates: true, ..options }).unwrap();
+        assert_eq!(report.placements, 120, "{header}");
+        assert!((report.allocation.listener_cost - 0.02 / 0.92).abs() < 1e-9, "{header}: {:?}", report.allocation);
+    }
+}
+
+#[test]
+fn a_time_without_traffic_is_refused_but_daily_batches_are_not() {
+    let spread = |day: u64, length_ms: u64| Vec::from_iter((0..2_000).map(|at| day * DAY_MS + at * length_ms / 2_000));
+    let whole = |day: u64| spread(day, DAY_MS);
+    for (times_ms, refusal) in [
+        (vec![whole(10), vec![0]], Some("no requests")),
+        (vec![whole(0), vec![DAY_MS + 6 * HOUR_MS]], Some("no requests")),
+        (vec![whole(0), whole(7), whole(14)], Some("no requests")),
+        (vec![whole(2), Vec::from_iter((0..9).map(|at| at * 5 * HOUR_MS + 4 * HOUR_MS))], Some("requests between")),
+        (vec![whole(0), whole(1), vec![2 * DAY_MS + HOUR_MS]], None),
+        (vec![spread(0, HOUR_MS), spread(1, HOUR_MS), spread(2, HOUR_MS)], None),
+    ] {
+        let mut text = String::from("at_ms,listener,track_ids,relevances\n");
+        for time_ms in times_ms.concat() {
+            writeln!(text, "{},u,a;b,1;0.9", START_MS + time_ms).unwrap();
+        }
+        let error = Recording::read(&text).err();
+        assert_eq!(error.is_some(), refusal.is_some(), "{error:?}");
+        assert!(error.as_deref().unwrap_or_default().contains(refusal.unwrap_or_default()), "{error:?}");
+    }
+}
+
 /// The plays that each campaign has booked for the two hours of requests, and whether any was moved.
 fn booked(flights: &[(u64, [u64; 2])]) -> (Vec<u64>, bool) {
     let mut recording = few_listeners_as_json();

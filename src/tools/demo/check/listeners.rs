@@ -15,6 +15,8 @@ pub(super) struct Listeners {
     present: HashSet<usize>,
     plays: HashMap<usize, usize>,
     has_grown: bool,
+    /// Whether a listener has had a second request within one run.
+    has_returned: bool,
     /// The requests with a history whose listener had been there before, and those of them that came after a reported play.
     returns: usize,
     returns_after_play: usize,
@@ -25,6 +27,10 @@ pub(super) struct Listeners {
 impl Listeners {
     pub(super) fn count(&self) -> usize {
         self.positions.len()
+    }
+
+    pub(super) fn has_returned(&self) -> bool {
+        self.has_returned
     }
 
     pub(super) fn position(&self, id: &str) -> Option<usize> {
@@ -39,6 +45,7 @@ impl Listeners {
         }
         let Some(listener) = self.position(id) else { return };
         let is_back = !self.present.insert(listener);
+        self.has_returned |= is_back;
         let Some(length) = history else { return };
         let shortest = self.shortest.entry(listener).or_insert(length);
         self.has_grown |= length > *shortest;

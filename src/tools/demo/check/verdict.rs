@@ -21,6 +21,10 @@ const DOUBTFUL_HISTORY: &str = "No history grew, although listeners returned. St
                                 slate, and send it with the next request.";
 const SHORT_HISTORIES: &str = "Most histories lacked plays that were reported for their listeners, so frequency caps will \
                                not hold. Add each slate to the listener's stored history, for every listener.";
+const NO_RETURN: &str = "No listener returned within a run, so frequency caps were not tested. Make several requests for \
+                         a listener, and check that its id stays the same.";
+const NO_SHORT_PLAY: &str = "No play was too short to bill. Let a listener skip a track, and check that `stream_ms` is the \
+                             time played, and not the track's length.";
 const SHORT_PLAYS: &str = "Most plays lasted less than a second. Check that `stream_ms` is always in milliseconds.";
 
 /// The name of a mistake, what is counted, and what to say after that count.
@@ -198,6 +202,8 @@ fn doubts(record: &Record) -> impl Iterator<Item = &'static str> {
     let plays = record.placements.iter().filter(|it| it.play_ms > 0);
     let doubts = [
         (ONE_LISTENER, listeners.count() == 1),
+        (NO_RETURN, listeners.count() > 1 && !listeners.has_returned()),
+        (NO_SHORT_PLAY, plays.clone().count() > 0 && plays.clone().all(|it| it.is_played_in_full)),
         (DOUBTFUL_HISTORY, listeners.doubts_histories() && listeners.stale_histories() == 0),
         (SHORT_HISTORIES, listeners.has_short_histories()),
         (SHORT_PLAYS, 2 * plays.clone().filter(|it| it.play_ms < 1_000).count() > plays.count()),

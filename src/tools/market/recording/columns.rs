@@ -3,7 +3,7 @@
 use andante_files::name::is_same;
 
 /// The names of each column. A name in the plural is that of a list.
-pub const COLUMN_NAMES: [&[&str]; 8] = [
+pub const COLUMN_NAMES: [&[&str]; 9] = [
     &["relevance", "relevances"],
     &["track_id", "track_ids"],
     &["at_ms", "time", "timestamp"],
@@ -12,6 +12,7 @@ pub const COLUMN_NAMES: [&[&str]; 8] = [
     &["surface"],
     &["market"],
     &["request_id"],
+    &["position", "positions"],
 ];
 /// The first columns are required.
 const REQUIRED: usize = 4;
@@ -40,7 +41,7 @@ pub(super) struct Column {
 
 /// The columns of one file, in the order of the [`COLUMN_NAMES`].
 #[derive(Clone, Debug)]
-pub struct Columns(pub(super) [Option<Column>; 8]);
+pub struct Columns(pub(super) [Option<Column>; 9]);
 
 impl Columns {
     /// The error names all columns that are missing, or one that is there twice.

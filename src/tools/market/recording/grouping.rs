@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use andante_base::words::{counted, lengths, moment};
+use andante_campaign::traffic::HOUR_MS;
 
 use super::{Recording, columns::ONLY_LISTENS};
 use crate::market::{FLIGHT_MAX_MS, FLIGHT_MIN_MS, visit::Request};
@@ -13,6 +14,12 @@ const PIECES_WITHIN_MS: u64 = 100;
 const WRONG_ONE_IN: usize = 10;
 /// A time that has kept at most seven digits is a multiple of this.
 const ROUNDED_MS: u64 = 1_000_000;
+/// The longest time without requests. It allows a daily batch that starts half a day late.
+const GAP_MAX_MS: u64 = 36 * HOUR_MS;
+/// At most this share of the requests, at the start or at the end of a file, can count as strays.
+const STRAY_ONE_IN: usize = 200;
+/// Strays may lie this share of the file's time away from the other requests, which raises the budgets by as much.
+const STRAY_GAP_ONE_IN: u64 = 12;
 
 /// Where a row is.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +66,7 @@ impl Origins {
             ));
         }
         self.check_times(requests, *first, *last)?;
+        self.check_gaps(requests, &in_order)?;
 
         let mut doubts = Vec::new();
         let pieces = self.pieces(requests, &in_order).map(|(place, count)| {
@@ -103,6 +111,35 @@ impl Origins {
             return Err(format!(
                 "{rule}, but they go from {from} to {to}. Correct these times, or export another period"
             ));
+        }
+        Ok(())
+    }
+
+    /// Budgets are scaled to the time from the first request to the last. A time without traffic would therefore let the
+    /// campaigns spend its budgets on the other requests.
+    fn check_gaps(&self, requests: &[Request], in_order: &[usize]) -> Result<(), String> {
+        let time_ms = |at: usize| requests[in_order[at]].now_ms;
+        let refusal = |what: &str, from: usize, to: usize| {
+            let [from, to] = [from, to].map(|at| format!("{} ({})", moment(time_ms(at)), self.of(in_order[at])));
+            Err(format!(
+                "there are {what} between {from} and {to}, so the campaigns would spend that time's budgets on the other \
+                 requests. Remove stray rows, or replay each period by itself"
+            ))
+        };
+        let last = in_order.len() - 1;
+        let strays_max = in_order.len() / STRAY_ONE_IN;
+        let stray_gap_max_ms = ((time_ms(last) - time_ms(0)) / STRAY_GAP_ONE_IN).clamp(HOUR_MS, GAP_MAX_MS);
+        for at in 1..=last {
+            let is_beside_strays = at.min(in_order.len() - at) <= strays_max;
+            let gap_max_ms = if is_beside_strays { stray_gap_max_ms } else { GAP_MAX_MS };
+            if time_ms(at) - time_ms(at - 1) > gap_max_ms {
+                return refusal("no requests", at - 1, at);
+            }
+        }
+        for (from, to) in [(0, strays_max), (last - strays_max, last)] {
+            if time_ms(to) - time_ms(from) > GAP_MAX_MS {
+                return refusal("hardly any requests", from, to);
+            }
         }
         Ok(())
     }

@@ -47,6 +47,8 @@ pub struct RequestReader {
     origins: Origins,
     /// The position of each request, by its listener, its surface and the hash of its id, and then by its time.
     positions: BTreeMap<((usize, usize, u64), u64), usize>,
+    /// For each request whose rows give positions, the track and the position of those candidates.
+    orders: BTreeMap<usize, Vec<(u32, f32)>>,
     candidates: u64,
     /// The headers of the [`Naming`] that a file has had.
     mapped: BTreeSet<String>,
@@ -65,6 +67,7 @@ impl RequestReader {
             recording: Recording::default(),
             origins: Origins::default(),
             positions: BTreeMap::new(),
+            orders: BTreeMap::new(),
             candidates: 0,
             mapped: BTreeSet::new(),
         }
@@ -177,13 +180,13 @@ impl RequestReader {
         self.add_cells(cells, place).map_err(|why| format!("{word} {number}, {why}"))
     }
 
-    fn add_cells(&mut self, cells: [Cell; 8], place: Place) -> Result<(), String> {
-        let [mut relevances, mut tracks, time, listener, mut chances, surface, market, id] = cells;
+    fn add_cells(&mut self, cells: [Cell; 9], place: Place) -> Result<(), String> {
+        let [mut relevances, mut tracks, time, listener, mut chances, surface, market, id, mut order] = cells;
         if tracks.is_empty() && relevances.is_empty() {
             return Ok(());
         }
         if tracks.name == "track_ids" || relevances.name == "relevances" || relevances.text().starts_with('[') {
-            [&mut relevances, &mut tracks, &mut chances].into_iter().for_each(Cell::split);
+            [&mut relevances, &mut tracks, &mut chances, &mut order].into_iter().for_each(Cell::split);
         }
         let has_chances = !chances.is_empty();
         if chances.name == "stream_chance" && chances.texts.len() == 1 {
@@ -208,6 +211,13 @@ impl RequestReader {
             let track = self.recording.tracks.number(tracks.track_id(at)?) as u32;
             let relevance = relevances.relevance(at, self.has_decimal_commas)?;
             let chance = if has_chances { chances.chance(at, self.has_decimal_commas)? } else { STREAM_CHANCE_DEFAULT };
+            if at < order.texts.len() {
+                // As with a relevance, a missing or negative number is NaN.
+                let number = order.relevance(at, self.has_decimal_commas)?;
+                if !number.is_nan() {
+                    self.orders.entry(position).or_default().push((track, number as f32));
+                }
+            }
             let candidates = &mut self.recording.requests[position].candidates;
             if let Some(known) = candidates.iter_mut().find(|known| known.track == track) {
                 // A node also takes the highest relevance of a repeated track. `max` ignores NaN.
@@ -281,6 +291,12 @@ impl RequestReader {
     /// Why the requests as a whole cannot be played.
     pub fn finish(mut self) -> Result<Recording, String> {
         self.recording.doubts = self.origins.check(&self.recording)?;
+        for (request, mut order) in self.orders {
+            order.sort_by(|one, other| one.1.total_cmp(&other.1));
+            // The candidates without a position come last, in the order of their rows.
+            let rank = |track: u32| order.iter().position(|entry| entry.0 == track).unwrap_or(usize::MAX);
+            self.recording.requests[request].candidates.sort_by_cached_key(|candidate| rank(candidate.track));
+        }
         Ok(self.recording.finished())
     }
 }

@@ -41,6 +41,8 @@ fn report(witness: &NodeWitness, habit: &str, number: u8) {
         ("nothing_billed", _) | ("one full play", 1..) => vec![short],
         ("releases after each play", 0..100) => vec![full.clone(), event::not_used(&[number]), full],
         ("releases after each play", _) => vec![short.clone(), event::not_used(&[number]), short],
+        ("only full plays" | "refused_requests", _) => vec![full],
+        (_, 100) => vec![short],
         _ => vec![full],
     };
     let bills = events.first().is_some_and(|first| first.stream_ms >= 30_000);
@@ -107,7 +109,8 @@ fn a_correct_test_of_any_shape_passes_and_only_doubts_get_a_warning() {
         ("keeps only the last slate", SHORT_HISTORIES),
         ("keeps one listener's history", SHORT_HISTORIES),
         ("keeps histories", ""),
-        ("a new history in each run", ""),
+        ("a new history in each run", NO_RETURN),
+        ("only full plays", NO_SHORT_PLAY),
         ("one listener", ONE_LISTENER),
         ("concurrent histories", DOUBTFUL_HISTORY),
         ("a few refusals", "20 requests got a refusal, and so no promotion. The first reason was that `market` is 0."),
