@@ -64,6 +64,20 @@ fn an_old_export_applies_only_its_edits_and_the_exit_code_says_whether_anything_
 }
 
 #[test]
+fn a_name_that_the_register_lacks_is_blocked_only_by_force() {
+    let desk = Desk::new();
+    let register = desk.path("register.csv");
+    fs::write(&register, "track_id,title\nnl-1,Comets\n").expect("writes");
+    desk.run(&format!("track import {register}"));
+    let (code, text) = desk.attempt("track block Comets --reason dispute");
+    assert!(code == Some(2) && text.contains("nothing was blocked"), "{text}");
+    desk.run("track block nl-1 --reason dispute");
+    desk.run("track block nl-2 --reason dispute --force");
+    let blocked = desk.run("track blocked");
+    assert_eq!(blocked.matches("dispute").count(), 2, "{blocked}");
+}
+
+#[test]
 fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_not_imported_again() {
     let desk = Desk::new();
     desk.run("cluster settings --set currency=EUR");

@@ -24,7 +24,7 @@ mod opt_in;
 pub(super) mod places;
 mod register;
 mod review;
-mod tracks;
+pub(super) mod tracks;
 mod upload;
 mod words;
 

@@ -210,7 +210,8 @@ async fn changes_that_leave_a_campaign_uncovered_warn_and_a_repeat_says_what_sta
     let client = connect(served.grpc);
     served.create(spec("a")).await;
     assert!(client.record_payment(payment("label", 1)).await.expect("pays").warnings.is_empty());
-    assert_eq!(client.set_terms(limit("", 0)).await.expect("sets").warnings.len(), 1);
+    let warnings = client.set_terms(limit("", 0)).await.expect("sets").warnings;
+    assert!(warnings.len() == 2 && warnings[0].ends_with("such as a"), "{warnings:?}");
     assert!(client.set_terms(limit("label", 99_999_990)).await.expect("sets").warnings.is_empty());
     let cancellation = v1::RecordPaymentRequest { amount_micros: 0, corrects: true, ..payment("label", 1) };
     assert_eq!(client.record_payment(cancellation).await.expect("cancels").warnings.len(), 1);

@@ -93,7 +93,9 @@ async fn in_an_older_cluster_a_token_keeps_its_rights_until_terms_bind_every_pat
     operator.set_state(Method::PauseCampaign, "early").await.expect("pauses");
     label.set_state(Method::ResumeCampaign, "early").await.expect("there are no terms");
 
-    let misfits = operator.set_terms("", OwnerTerms::default()).await.misfits;
+    operator.create(CampaignSpec { name: "unbound".into(), owner: "tokenless".into(), ..cheap.clone() }).await;
+    let v1::SetTermsResponse { misfits, warnings, .. } = operator.set_terms("", OwnerTerms::default()).await;
+    assert!(warnings.concat().contains("do not suit 1 campaign of theirs, such as unbound"), "{warnings:?}");
     assert_eq!(misfits.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["cheap", "early"]);
     label.try_create(early).await.expect("a retry is still recognised");
     let new = CampaignSpec { name: "new".into(), ..cheap.clone() };

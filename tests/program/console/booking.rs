@@ -69,4 +69,8 @@ fn a_label_books_ends_and_opts_in_once_however_often_a_form_is_sent() {
     assert_eq!(selected(), 1);
     assert_eq!([(); 2].map(|()| label.post("/catalogue/change", &hidden(&asked_again)).status), [303; 2]);
     assert_eq!(selected(), 2);
+
+    let later = hidden(&label.get("/catalogue/change?do=withdraw&all=yes&from=next-month"));
+    let done = label.get(label.post("/catalogue/change", &later).header("location")).body;
+    assert!(done.contains("will be withdrawn when this month ends"), "{done}");
 }

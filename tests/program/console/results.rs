@@ -96,13 +96,40 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
     assert!(label.post("/campaigns/delete", "which=all").body.contains("Delete 1 campaign?"));
     let done = label.post("/campaigns/delete", "step=apply&name=later+stuck").body;
     assert!(done.contains("1 campaign was deleted") && done.contains("It is not over."), "{done}");
+    assert!(done.contains("stays in the list and keeps its name"), "{done}");
     assert_eq!(states(), ["PAUSED", "ACTIVE", "ACTIVE"]);
 
     assert_eq!(label.post("/owner/blocks?name=other", "track=ot-1&reason=mine").status, 404);
+    for unknown in ["Vinter", "fj-l", "SEFJ12600009"] {
+        assert_eq!(label.post("/owner/blocks", &format!("track={unknown}&reason=withdrawn")).status, 400);
+    }
+    assert!(label.get("/owner/blocks?find=vinter").body.contains(r#"<option value="fj-1">Vinter by"#));
     assert_eq!(label.post("/owner/blocks", "track=fj-1&reason=withdrawn").status, 303);
+    let catalogue = unfolded(&label, "/catalogue");
+    assert!(catalogue.contains("Blocked tracks") && catalogue.contains("Blocked: 1 track"), "{catalogue}");
+    let row = label.get("/catalogue?search=vinter").body;
+    assert!(row.contains("Blocked, so") && !row.contains("Book a campaign: Vinter"), "{row}");
+    assert!(label.get("/campaigns/new?owner=fjord&find=vinter").body.contains("Blocked, so"));
     let blocks = unfolded(&label, "/owner/blocks");
     assert!(blocks.contains("Vinter by Mörk Älv") && !blocks.contains("disputed"), "{blocks}");
     assert!(unfolded(&label, "/campaign?name=now").contains("2 of 3 tracks are blocked"));
     assert_eq!([(); 2].map(|()| label.post("/owner/blocks", "unblock=fj-1").status), [303; 2]);
     assert!(unfolded(&label, "/owner/blocks").contains("No track is blocked."));
+    // The register lacks this track, but a campaign has it.
+    assert_eq!(label.post("/owner/blocks", "track=fj-9&reason=withdrawn").status, 303);
+
+    node.run("adjust fee --owner fjord --charge 900.00 --reason iTunes");
+    let overview = format!("/overview?{weeks}");
+    let text = until("the overview", || Some(unfolded(&label, &overview)).filter(|text| !text.contains("not be read")));
+    let (_, chart) = text.split_once("Spent by day").expect("has the chart");
+    assert!(text.contains("900.02") && !chart.contains("900.02"), "{text}");
+    assert!(!unfolded(&label, "/owner/account?done=suspend").contains("is suspended"));
+
+    let token = node.run("access token create second --role campaign --owner fjord");
+    let seller = node.log_in(&node.run("access token create seller --role seller"));
+    let id = token.split('_').nth(1).expect("an id");
+    let account =
+        until("the account", || Some(unfolded(&seller, "/owner/account?name=fjord")).filter(|it| it.contains("fee")));
+    assert!(account.contains(&format!("It has the id {id}")) && account.contains("iTunes"), "{account}");
+    assert!(seller.get("/owners?order=debt").body.contains("/owners?order=debt&"));
 }

@@ -61,7 +61,8 @@ enum Command {
     /// Stop the promotion of a track in all present and future campaigns.
     ///
     /// The campaigns keep the track and go on with their other tracks. Placements that were already handed out can
-    /// still be billed. An access token that is bound to owners blocks the track only in their campaigns.
+    /// still be billed. An access token that is bound to owners blocks the track only in their campaigns. If the
+    /// cluster has a track register, the track must be in it or in a campaign.
     #[command(after_help = "Examples:
   andante track block nl-02 --reason \"rights dispute\"")]
     Block {
@@ -74,6 +75,9 @@ enum Command {
         /// Block the track only in this owner's campaigns. By default, it is blocked for all owners of the access token.
         #[arg(long, value_parser = typed::filter)]
         owner: Option<String>,
+        /// Also block an id that the register does not have yet. An access token that is bound to owners cannot do that.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -124,7 +128,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::List(args) => return list::list(args, &client, output).await,
         Command::Export(args) => return list::export(args, &client, output).await,
         Command::Remove(args) => return import::remove(args, &client, output).await,
-        Command::Block { track, reason, owner, .. } => {
+        Command::Block { track, reason, owner, force, .. } => {
             let owner = owner.unwrap_or_default();
             let mut ids = titles::ids_of_isrc(&client, &track).await;
             let is_promoted =
@@ -134,6 +138,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                     Failure::usage(format!("{track:?} looks like several tracks. Block each one by itself")).into()
                 );
             }
+            Box::pin(check_known(&client, &track, force)).await?;
             // A campaign from before the register may have the ISRC as an id.
             if ids.is_empty() || is_promoted().await? {
                 ids.push(track.clone());
@@ -168,6 +173,20 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses a name whose block would stop nothing, unless an operator insists.
+async fn check_known(client: &Client, track: &str, force: bool) -> anyhow::Result<()> {
+    if !titles::is_unknown(client, track).await {
+        return Ok(());
+    }
+    let is_operator = client.server_info().await?.owners.is_empty();
+    if force && is_operator {
+        return Ok(());
+    }
+    let why = format!("the register has no track with the id or ISRC {track:?}, so nothing was blocked");
+    let insist = if is_operator { ", or add --force" } else { "" };
+    Err(Failure::usage(format!("{why}. Find its id with `andante track list --search`{insist}")).into())
 }
 
 async fn block(client: &Client, track: &str, reason: String, owner: &str, output: Output) -> anyhow::Result<()> {

@@ -86,8 +86,8 @@ fn page(visit: &Visit, state: &State, typed: &Fields, errors: Errors) -> Respons
         done: match visit.query.get("done") {
             "payment" => "The payment is recorded.",
             "adjustment" => "The adjustment is booked.",
-            "suspend" => "The owner is suspended.",
-            "reinstate" => "The owner is active.",
+            "suspend" if owner.suspended => "The owner is suspended.",
+            "reinstate" if !owner.suspended => "The owner is active.",
             "limit" => "The limit is set.",
             "revoke" => "The access token is revoked.",
             "before" => "The account already had this, so nothing was changed.",
@@ -109,7 +109,11 @@ fn described(token: &AccessToken) -> [String; 3] {
         0 => "does not expire".to_owned(),
         at_ms => format!("is valid until {}", dates::day(at_ms, "UTC")),
     };
-    let text = format!("{rights}{others}. It was created on {}, and {expiry}.", dates::day(token.created_ms, "UTC"));
+    let text = format!(
+        "{rights}{others}. It has the id {}, was created on {}, and {expiry}.",
+        token.id,
+        dates::day(token.created_ms, "UTC")
+    );
     [token.id.clone(), token.name.clone(), text]
 }
 

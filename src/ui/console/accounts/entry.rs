@@ -1,8 +1,11 @@
 //! Decides what a form of an account asks for, and what that would do. Nothing here calls the cluster.
 
-use andante_api::v1::{
-    AddOwnerRequest, BookAdjustmentRequest, JournalEntry, RecordPaymentRequest, RevokeTokenRequest,
-    SetSuspensionRequest,
+use andante_api::{
+    minor_unit,
+    v1::{
+        AddOwnerRequest, BookAdjustmentRequest, JournalEntry, RecordPaymentRequest, RevokeTokenRequest,
+        SetSuspensionRequest,
+    },
 };
 use andante_files::value::slug;
 use andante_rules::standing;
@@ -147,6 +150,9 @@ fn payment(state: &State, reader: &mut Reader, currency: &str) -> Option<(Call, 
     if earlier_micros == Some(amount_micros) {
         return None;
     }
+    if minor_unit::decimals(currency).is_some_and(|decimals| !amount_micros.is_multiple_of(10_u64.pow(6 - decimals))) {
+        reader.refuse(AMOUNT, &format!("has more decimals than a payment in {currency} can have"));
+    }
     let amounts = state.amounts(currency, amount_micros);
     let more_micros = signed(earlier_micros.unwrap_or(0)) - signed(amount_micros);
     let mut review = Review {
@@ -261,6 +267,7 @@ fn revocation(state: &State, id: &str) -> Option<(Call, Review)> {
         title: format!("Revoke the access token {}?", token.name),
         consequences: vec![
             format!("Whoever uses it loses access to {} within seconds.", token.owners.join(", ")),
+            format!("It has the id {id}, which is the part of the token after its first underscore."),
             "Campaigns that were booked with it keep running.".to_owned(),
         ],
         finality: "A revoked token cannot be made valid again.",
@@ -309,6 +316,7 @@ mod tests {
             ("do=payment&reference=a&amount=0", "Correct the payment"),
             ("do=payment&reference=b&amount=5", "Record the payment"),
             ("do=payment&reference=b&amount=0", "amount"),
+            ("do=payment&reference=b&amount=0.004", "amount"),
             ("do=payment&reference=b&amount=1,200", "amount"),
             (note, "nothing"),
             (&format!("{note}&adjustment-kind=charge"), "adjustment-id"),

@@ -40,12 +40,15 @@ impl Journal {
         let mut rows = Vec::new();
         for entry in state.entries().iter().rev().take(paging.rows.end).skip(paging.rows.start) {
             let reason = Some(entry.reason.clone()).filter(|reason| !reason.is_empty());
+            let has_reason = reason.is_some();
             let changes =
                 entry.changes.iter().filter(|_| !entry.event.starts_with("month_")).filter_map(change_in_words);
+            let details = reason.into_iter().chain(changes).collect::<Vec<_>>().join("; ");
             rows.push(Row {
                 day: dates::day(entry.at_ms, "UTC"),
                 title: title(entry),
-                details: capitalised(&reason.into_iter().chain(changes).collect::<Vec<_>>().join("; ")),
+                // A reason may begin with a name such as iTunes.
+                details: if has_reason { details } else { capitalised(&details) },
                 author: entry.author.clone(),
                 amount: if entry.amount_micros == 0 {
                     String::new()

@@ -199,6 +199,7 @@ fn review(before: &Owner, trial: v1::SetTermsResponse, removes: bool, currency: 
         (false, false) => "The label can then choose any price, promote for free, and book any track.",
     };
     let fit = match trial.misfit_count {
+        0 if is_default => "All campaigns of labels with an access token fit.".to_owned(),
         0 => "All campaigns fit.".to_owned(),
         1 => "One campaign does not fit. It keeps running, but its label must make it fit to book more.".to_owned(),
         many => {

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{dates, named_owner};
 use crate::{
-    editing::require,
+    editing::{require, tracks},
     fields::{Fields, link},
     problem::Problem,
     visit::{Answer, Section, Visit},
@@ -25,8 +25,12 @@ struct Page {
     may_edit: bool,
     /// The id, the title, the reason, and when and by whom it was blocked.
     blocks: Vec<(String, String, String, String)>,
-    /// The id and the title of each track of the campaign from which the visitor has come.
+    /// The id and the title of each track of the campaign from which the visitor has come, or of each search result.
     choices: Vec<(String, String)>,
+    has_register: bool,
+    search: String,
+    /// Whether the search may have more results than the choices.
+    has_more: bool,
 }
 
 pub(super) async fn show(visit: Visit) -> Answer {
@@ -38,6 +42,14 @@ pub(super) async fn show(visit: Visit) -> Answer {
         "" => Vec::new(),
         campaign => Box::pin(visit.campaign(campaign)).await?.spec.unwrap_or_default().track_ids,
     };
+    let search = visit.query.get("find").to_owned();
+    let mut has_more = false;
+    if !search.is_empty() {
+        let found;
+        (found, has_more) = Box::pin(tracks::find(&visit, &name, &search)).await?;
+        choices = found.into_iter().map(|track| track.track_id).collect();
+    }
+    let has_register = Box::pin(titles::has_register(&visit.client)).await;
     choices.retain(|id| blocked.iter().all(|block| block.track_id != *id));
     let ids: Vec<String> = blocked.iter().map(|block| &block.track_id).chain(&choices).cloned().collect();
     let titles = Box::pin(Titles::read(&visit.client, ids)).await;
@@ -56,6 +68,9 @@ pub(super) async fn show(visit: Visit) -> Answer {
         may_edit: visit.may(Role::Campaign),
         blocks: blocked.iter().map(block).collect(),
         choices: choices.iter().map(|id| (id.clone(), title(id))).collect(),
+        has_register,
+        search,
+        has_more,
         name,
     };
     Ok(visit.show(Section::Campaigns, "Blocked tracks", &page, &json!({"tracks": blocked})))
@@ -70,6 +85,14 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
     let name = named_owner(&visit)?;
     match (form.get("unblock"), form.get("track")) {
         ("", track) => {
+            if Box::pin(titles::is_unknown(&visit.client, track)).await {
+                let why =
+                    format!("Nothing was blocked, because your catalogue has no track with the id or ISRC “{track}”");
+                return Err(Problem::new(
+                    StatusCode::BAD_REQUEST,
+                    format!("{why}. Search for the track, and choose it."),
+                ));
+            }
             let ids = Box::pin(titles::ids_of_isrc(&visit.client, track)).await;
             for track_id in if ids.is_empty() { vec![track.to_owned()] } else { ids } {
                 let reason = form.get("reason").to_owned();

@@ -94,7 +94,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let data = Data { attention, running, missing, days, cluster };
     let currency = &visit.info.currency;
     let panels = |days: &Report| {
-        [spend::spent_by_day(days, Unit::Money(currency)), spend::plays_by_day(days, "Opt-ins and goals")]
+        [spend::spent_by_day(days, &[], Unit::Money(currency)), spend::plays_by_day(days, "Opt-ins and goals")]
     };
     let page = Page {
         form: PeriodForm::new("/overview", &visit, refusal.as_ref()),

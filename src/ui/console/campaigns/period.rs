@@ -14,7 +14,7 @@ const PRESETS: [(&str, &str); 4] =
 /// The months that the list offers. Earlier ones can be chosen by their dates.
 const MONTHS: usize = 24;
 /// The fields of the query that a new period keeps.
-const KEPT: [&str; 3] = ["name", "by", "search"];
+const KEPT: [&str; 4] = ["name", "by", "search", "order"];
 
 /// Why a period has no tracks, artists or listeners.
 pub(super) const NOT_KEPT: &str = "Tracks, artists and listeners are not available for this period. They are counted \

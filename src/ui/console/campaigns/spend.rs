@@ -165,9 +165,15 @@ impl Flight<'_> {
     }
 }
 
-/// The spend on the days of a report. It is `None` if nothing was planned or spent.
-pub(super) fn spent_by_day(report: &Report, unit: Unit) -> Option<Panel> {
+/// The spend on the days of a report. It is `None` if nothing was planned or spent. `adjustments` has rows by day,
+/// whose charges are taken out.
+pub(super) fn spent_by_day(report: &Report, adjustments: &[ReportRow], unit: Unit) -> Option<Panel> {
     let mut days = periods(&report.rows, &TimeZone::UTC, unit);
+    for charge in periods(adjustments, &TimeZone::UTC, unit) {
+        if let Some(day) = days.iter_mut().find(|day| day.label == charge.label) {
+            day.delivered = day.delivered.saturating_sub(charge.delivered);
+        }
+    }
     days.retain(|day| day.delivered > 0 || day.planned > 0);
     let times_ms = shown_ms(report).filter(|_| !days.is_empty())?;
     Some(bars(&Frame { times_ms, zone: &TimeZone::UTC, unit, is_daily: true }, "by day", "Day", &days))

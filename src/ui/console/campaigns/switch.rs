@@ -141,6 +141,9 @@ pub(super) async fn send(visit: Visit, form: Fields, switch: Switch) -> Answer {
         (false, _) => format!("{verb} {several}?"),
     };
     let advice = match switch {
+        Switch::Delete if is_done && !campaigns.is_empty() => {
+            "A deleted campaign stays in the list and keeps its name until the time for late reports of its plays is over."
+        }
         _ if is_done => "",
         Switch::Delete if campaigns.is_empty() => "Only finished and ended campaigns can be deleted.",
         _ if campaigns.is_empty() && left_out.is_empty() && form.get("which") == "all" => "",

@@ -21,7 +21,7 @@ use self::{
 };
 use super::{
     difference::{next_month, obstacle},
-    require,
+    require, tracks,
     words::{self, counted},
 };
 use crate::{
@@ -69,9 +69,11 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let obstacle = obstacle(&selection);
     let may_change = visit.may_change(&view.owner);
     let offers = Offers { may_change, may_add: may_change && obstacle.is_none() };
-    let suggested = async { if view.is_start() { Some(Suggestions::read(&visit, &view, offers).await) } else { None } };
-    let (listing, suggested) =
-        tokio::join!(within(LISTING_WAIT, listing::read(&visit, &view, &selection, offers)), Box::pin(suggested));
+    let blocked = Box::pin(tracks::blocked(&visit, &view.owner)).await;
+    let suggested =
+        async { if view.is_start() { Some(Suggestions::read(&visit, &view, offers, &blocked).await) } else { None } };
+    let listed = listing::read(&visit, &view, &selection, offers, &blocked);
+    let (listing, suggested) = tokio::join!(within(LISTING_WAIT, listed), Box::pin(suggested));
     let mut missing = Missing::default();
     let listing = missing.note_unless_refused("the tracks", listing)?.unwrap_or_default();
     let answered = suggested.as_ref().and_then(|suggested| suggested.answer.as_ref());
@@ -80,6 +82,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
         done: match visit.query.get("done") {
             "add" => "The tracks were opted in.",
             "withdraw" => "The tracks were withdrawn.",
+            "add-later" => "The tracks will be opted in from next month.",
+            "withdraw-later" => "The tracks will be withdrawn when this month ends.",
             _ => "",
         },
         obstacle: obstacle.unwrap_or_default(),
@@ -118,6 +122,7 @@ fn actions(view: &View, selection: &Selection, offers: Offers, has_register: boo
         (offers.may_add && has_register, "Opt in everything", view.change_link(true, Subject::All)),
         (offers.may_change && has_tracks, "Withdraw everything", view.change_link(false, Subject::All)),
         (offers.may_add, "Opt in from a file", link("/opt-ins", &[("owner", &view.owner)])),
+        (true, "Blocked tracks", link("/owner/blocks", &[("name", &view.owner)])),
     ];
     // Beside one artist or the results of a search, "everything" would be misunderstood.
     let is_whole = view.search.is_empty() && view.artist.is_none();

@@ -6,6 +6,7 @@ use andante_api::v1::{self, CampaignPhase};
 use andante_base::{
     owners::{self, DEFAULTS},
     records::OwnerRecord,
+    words::counted,
     work::checkpoint,
 };
 use andante_campaign::proto::Spec;
@@ -28,6 +29,8 @@ use crate::{
 
 /// The campaigns that a response lists as not fitting. The others are only counted.
 const MISFITS_LISTED: usize = 1_000;
+/// The same for a warning about the owners without a token.
+const UNBOUND_MISFITS_NAMED: usize = 10;
 /// The campaigns that are compared with new terms at once.
 const PAGE_CAMPAIGNS: usize = 500;
 /// The search for misfits ends after this many campaigns or tracks, so that it never makes the change itself time out.
@@ -73,8 +76,9 @@ pub(super) async fn review(
     let owner = Some(described(management, changed.clone(), &defaults));
     let mut response = v1::SetTermsResponse { owner, ..Default::default() };
     let now_ms = management.agreed_ms();
-    // This one term also binds the owners that have no token.
-    let concerns_all = name == DEFAULTS && new.is_some_and(|terms| terms.own_tracks_only());
+    // The term `own_tracks_only` also binds the owners that have no token. The others will once they get one.
+    let concerns_all = name == DEFAULTS && new.is_some();
+    let mut unbound_misfits = Vec::new();
     let owners = concerned.iter().filter(|_| !concerns_all).cloned().collect();
     let filter = ListFilter { owners, any_spelling: !concerns_all, ..ListFilter::default() };
     let first = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
@@ -105,7 +109,10 @@ pub(super) async fn review(
         for (spec, terms) in specs {
             checkpoint().await;
             let mut violations = terms::violations(&terms, &to_wire(spec), None);
-            violations.retain(|_| concerned.contains(&*owners::normal(&spec.owner)));
+            if !violations.is_empty() && !concerned.contains(&*owners::normal(&spec.owner)) {
+                unbound_misfits.push(spec.name.clone());
+                violations.clear();
+            }
             if needs_rights(management, allowed(spec)) {
                 violations.extend(barred_tracks(allowed(spec), spec, &lookup));
             }
@@ -119,6 +126,14 @@ pub(super) async fn review(
             }
         }
         next = page.next.map(|after| ListQuery { after, ..query });
+    }
+    if !unbound_misfits.is_empty() {
+        let campaigns = counted(unbound_misfits.len() as u64, "campaign");
+        let names = unbound_misfits[..unbound_misfits.len().min(UNBOUND_MISFITS_NAMED)].join(", ");
+        response.warnings.push(format!(
+            "the terms will bind further owners once they have an access token, and do not suit {campaigns} of theirs, \
+             such as {names}"
+        ));
     }
     response.warnings.extend(cover::of_new_limit(management, &changed, deadline).await);
     Ok(response)

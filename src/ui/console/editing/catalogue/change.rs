@@ -82,7 +82,8 @@ async fn proceed(mut visit: Visit, fields: Fields, is_confirmed: bool) -> Answer
         let confirmed = SelectionChange { etag: fields.get("etag").to_owned(), ..change.clone() };
         match visit.client.change_selection(confirmed, Arc::clone(&named)).await.map_err(Failure::from) {
             Ok(_) => {
-                let done = view.fields().with("done", fields.get("do")).link("/catalogue");
+                let when = if change.from_next_month { "-later" } else { "" };
+                let done = view.fields().with("done", &format!("{}{when}", fields.get("do"))).link("/catalogue");
                 return Ok(Redirect::to(&done).into_response());
             }
             Err(failure) if visit.query.wants_json() => return Err(failure.into()),

@@ -3,7 +3,7 @@
 //! The register lists tracks only in the order of their ids. A page therefore reads one *part* of at most 6,000 matching
 //! tracks, and sorts that part by artist. A larger catalogue has several parts, in each of which an artist can appear.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{
     ListSelectedArtistsRequest, ListSelectedTracksRequest, ListTracksRequest, SelectedArtist, SelectedTrack, Selection,
@@ -16,7 +16,10 @@ use serde_json::{Value, json};
 
 use super::view::{Subject, View};
 use crate::{
-    editing::{tracks::doubt, words::counted},
+    editing::{
+        tracks::{BLOCKED, doubt},
+        words::counted,
+    },
     fields::link,
     problem::Problem,
     text,
@@ -100,6 +103,7 @@ pub(super) async fn read(
     view: &View,
     selection: &Selection,
     offers: Offers,
+    blocked: &BTreeSet<String>,
 ) -> Result<Listing, Problem> {
     let months = [&selection.this_month, &selection.next_month];
     let selected_count: u64 = months.into_iter().flatten().map(|month| month.tracks).sum();
@@ -122,9 +126,9 @@ pub(super) async fn read(
                 [("owner", view.owner.as_str()), ("find", artist.name.as_str()), ("title", artist.name.as_str())];
             listing.actions.push(("Book a campaign", link("/campaigns/new", &fields)));
         }
-        track_rows(view, &artist, selected, offers, is_partial)
+        track_rows(view, &artist, selected, offers, is_partial, blocked)
     } else {
-        artists.iter().map(|artist| artist_row(view, artist, offers, is_exact)).collect()
+        artists.iter().map(|artist| artist_row(view, artist, offers, is_exact, blocked)).collect()
     };
     let skip = view.skip;
     let end = view.skip.saturating_add(ROWS_MAX);
@@ -265,7 +269,7 @@ fn artist_actions(view: &View, artist: &Artist, offers: Offers, is_exact: bool) 
     actions
 }
 
-fn artist_row(view: &View, artist: &Artist, offers: Offers, is_exact: bool) -> Row {
+fn artist_row(view: &View, artist: &Artist, offers: Offers, is_exact: bool, blocked: &BTreeSet<String>) -> Row {
     let count = artist.tracks.len() as u64;
     let name = |track: &Track| if track.title.is_empty() { track.track_id.clone() } else { track.title.clone() };
     let titles: Vec<String> = artist.tracks.iter().map(name).collect();
@@ -274,14 +278,18 @@ fn artist_row(view: &View, artist: &Artist, offers: Offers, is_exact: bool) -> R
         _ if is_exact && selected <= count => format!("{} of {}", text::count(selected), text::count(count)),
         _ => counted(selected, "track"),
     };
+    let blocked_count = artist.tracks.iter().filter(|track| blocked.contains(&track.track_id)).count() as u64;
+    let mut doubts = Vec::new();
+    for (what, tracks) in [("Not eligible", count - eligible(artist)), ("Blocked", blocked_count)] {
+        if tracks > 0 {
+            doubts.push(format!("{what}: {}", counted(tracks, "track")));
+        }
+    }
     Row {
         title: title(&artist.name),
         link: view.artist_link(&artist.name),
         detail: first_of(&titles, TITLES_SHOWN),
-        doubt: match count - eligible(artist) {
-            0 => String::new(),
-            others => format!("Not eligible: {}", counted(others, "track")),
-        },
+        doubt: doubts.join(". "),
         months: artist.selected.map(month),
         actions: artist_actions(view, artist, offers, is_exact),
     }
@@ -294,36 +302,38 @@ fn track_rows(
     selected: Vec<SelectedTrack>,
     offers: Offers,
     is_partial: bool,
+    blocked: &BTreeSet<String>,
 ) -> Vec<Row> {
     let mut selected: BTreeMap<String, SelectedTrack> =
         selected.into_iter().map(|track| (track.track_id.clone(), track)).collect();
     let mut rows = Vec::new();
     for track in &artist.tracks {
-        rows.push(track_row(view, track, &selected.remove(&track.track_id).unwrap_or_default(), offers));
+        rows.push(track_row(view, track, &selected.remove(&track.track_id).unwrap_or_default(), offers, blocked));
     }
     for state in selected.values().filter(|state| !is_partial && state.artist == artist.name) {
         let SelectedTrack { track_id, title, isrc, artist, .. } = state.clone();
         if matches(&view.search, &format!("{track_id} {title} {artist} {isrc}")) {
             let track = Track { track_id, title, isrc, eligible: true, ..Track::default() };
-            rows.push(track_row(view, &track, state, offers));
+            rows.push(track_row(view, &track, state, offers, blocked));
         }
     }
     rows.sort_by_cached_key(|row| fold(&row.title));
     rows
 }
 
-fn track_row(view: &View, track: &Track, state: &SelectedTrack, offers: Offers) -> Row {
+fn track_row(view: &View, track: &Track, state: &SelectedTrack, offers: Offers, blocked: &BTreeSet<String>) -> Row {
     let id = track.track_id.as_str();
+    let is_blocked = blocked.contains(id);
     let months = [state.this_month, state.next_month];
     let title = if track.title.is_empty() { id } else { track.title.as_str() };
     let mut actions = Vec::new();
-    if offers.may_add && track.eligible && months != [true, true] {
+    if offers.may_add && track.eligible && !is_blocked && months != [true, true] {
         actions.push(("Opt in", view.change_link(true, Subject::Track(id))));
     }
     if offers.may_change && months != [false, false] {
         actions.push(("Withdraw", view.change_link(false, Subject::Track(id))));
     }
-    if offers.may_change && track.eligible {
+    if offers.may_change && track.eligible && !is_blocked {
         actions.push(("Book a campaign", view.booking_link(id, title)));
     }
     let codes: Vec<&str> = [track.isrc.as_str(), id].into_iter().filter(|code| !["", title].contains(code)).collect();
@@ -332,6 +342,7 @@ fn track_row(view: &View, track: &Track, state: &SelectedTrack, offers: Offers) 
         link: String::new(),
         detail: codes.join(" · "),
         doubt: match state.stopped.as_str() {
+            "" if is_blocked => BLOCKED.to_owned(),
             stopped if stopped.is_empty() || !track.eligible => doubt(track),
             stopped => format!("Not promoted: {stopped}"),
         },
@@ -359,7 +370,7 @@ mod tests {
         let offers = Offers { may_change: true, may_add: true };
         let selection = vec![selected("Älv", 1, 1), selected("Bo", 0, 1), selected("Unlisted", 2, 2)];
         let shown = |artist: &Artist| {
-            let row = artist_row(&view, artist, offers, true);
+            let row = artist_row(&view, artist, offers, true, &BTreeSet::new());
             let verbs: Vec<&str> = row.actions.iter().filter_map(|action| action.0.split(' ').next()).collect();
             format!("{}|{}|{}", row.title, row.months.join("|"), verbs.join(" "))
         };

@@ -1,6 +1,6 @@
 //! The tracks that would gain most from promotion. Each shows the forecast of the form that its button opens.
 
-use std::{cmp::Reverse, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use andante_api::v1::{SuggestTracksRequest, SuggestTracksResponse};
 use andante_ui_shared::forecast::{about, is_known, length};
@@ -51,7 +51,7 @@ pub(super) struct Suggestion {
 }
 
 impl Suggestions {
-    pub(super) async fn read(visit: &Visit, view: &View, offers: Offers) -> Self {
+    pub(super) async fn read(visit: &Visit, view: &View, offers: Offers, blocked: &BTreeSet<String>) -> Self {
         let has_more = !visit.query.get("suggestions").is_empty();
         let (max_tracks, wait) = if has_more { MORE } else { FEW };
         let more_link = link("/catalogue", &[("owner", &view.owner), ("suggestions", "more")]);
@@ -63,6 +63,7 @@ impl Suggestions {
             Err(_) => return Self { note: "No suggestions are available at the moment.".into(), ..Self::default() },
         };
         let mut ranked: Vec<_> = answer.tracks.iter().zip(gains).collect();
+        ranked.retain(|(track, _)| !blocked.contains(&track.track_id));
         ranked.sort_by_key(|(_, gain)| Reverse(*gain));
         let mut rows = Vec::new();
         for (track, gain) in ranked {
@@ -86,7 +87,7 @@ impl Suggestions {
         let first = if rows.is_empty() { &answer.explanation } else { ASSUMPTION };
         let warnings = answer.basis.iter().flat_map(|basis| &basis.warnings).map(String::as_str);
         Self {
-            more_link: if !has_more && rows.len() == FEW.0 as usize { more_link } else { String::new() },
+            more_link: if !has_more && answer.tracks.len() == FEW.0 as usize { more_link } else { String::new() },
             rows,
             period: length(answer.period_ms),
             note: [first].into_iter().chain(warnings).map(text::sentence).collect::<Vec<_>>().join(" "),
