@@ -19,7 +19,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable
 from contextlib import AsyncExitStack, ExitStack
 from datetime import datetime, timedelta, timezone
@@ -33,7 +33,7 @@ from nodes import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
 
-from andante import AsyncClient, AsyncOutcomeBatcher, Slate, last_report, not_used
+from andante import AsyncClient, AsyncOutcomeBatcher, History, Slate, last_report, not_used
 from andante.v1.score_pb2 import BuildSlateRequest
 from andante.v1.score_pb2_grpc import SlateServiceStub
 
@@ -104,6 +104,8 @@ class Service:
     def __init__(self, clients: list[AsyncClient], outcomes: AsyncOutcomeBatcher) -> None:
         self.client, self._clients, self._outcomes = clients[0], clients, outcomes
         self.counts: Counter[str] = Counter()
+        # If this is set, each request carries its listener's history.
+        self.histories: defaultdict[int, History] | None = None
 
     async def opt_in(self, tracks: Iterable[int], surface: str) -> None:
         artists = {f"t{track}": f"a{track // TRACKS_PER_ARTIST}" for track in tracks}
@@ -125,6 +127,7 @@ class Service:
         """Plays a slate whose listener leaves after `heard` tracks."""
         columns = {f"t{item}": column for column, item in enumerate(requests.items[row].tolist())}
         relevances = zip(columns, requests.relevances[row].tolist(), strict=True)
+        history = None if self.histories is None else self.histories[requests.listeners[row]]
         slate = await self.build(
             self._clients[row % len(self._clients)],
             row,
@@ -133,12 +136,18 @@ class Service:
             surface=surface,
             market="SE",
             organic_depth=organic_depth,
+            history=history,
             deadline_s=5,
         )
+        now = datetime.now(timezone.utc)
+        if history is not None:
+            history.record(slate, now)
         self.counts.update(requests=1, failed=slate.error is not None, placed=len(slate.placements))
         self.counts.update(refused=len(slate.refused))
         for track, placement in slate.placements.items():
             is_streamed = requests.is_streamed(row, columns[track])
+            if history is not None and not is_streamed:
+                history.record_skip(track, now)
             report = last_report(placement, 180_000 if is_streamed else 5_000, skipped=not is_streamed)
             await self._outcomes.send(report if track in slate.tracks[:heard] else not_used(placement), None)
         return slate
@@ -152,11 +161,55 @@ class Service:
         return {int(track.track_id[1:]) for one in explained for track in one.tracks if track.held_back}
 
 
-def against_optimum(requests: Requests, artists: NDArray, slates: list[Slate]) -> float:
+def best_slates(
+    requests: Requests, artists: NDArray, worth: NDArray, bonus: NDArray, frequency_cap: int, knows_skips: bool
+) -> NDArray:
+    """Marks the candidates that each slate takes if every artist has a bonus.
+
+    The requests come in their order. A track gets no bonus to enter a slate once the listener has reached its artist's
+    cap. If skips are known, the same holds once the listener has skipped it as a promoted track.
+    """
+    chosen = np.zeros(artists.shape, bool)
+    listeners = np.unique(requests.listeners, return_inverse=True)[1]
+    placed = np.zeros((listeners.max() + 1, len(bonus)), int)
+    skipped = np.zeros((listeners.max() + 1, requests.items.max() + 1), bool)
+    is_outside = np.arange(artists.shape[1]) >= SLATE_LENGTH
+    has_rules = frequency_cap > 0 or knows_skips
+    # Listeners do not affect each other, so each turn takes the next request of all of them.
+    turns = np.zeros(len(listeners), int)
+    if has_rules:
+        seen: Counter[int] = Counter()
+        for row, listener in enumerate(listeners.tolist()):
+            turns[row] = seen[listener]
+            seen[listener] += 1
+    for turn in range(turns.max() + 1):
+        rows = np.flatnonzero(turns == turn)
+        bonuses = bonus[artists[rows]]
+        if has_rules:
+            of_rows = listeners[rows, None]
+            is_barred = skipped[of_rows, requests.items[rows]]
+            if frequency_cap:
+                is_barred |= placed[of_rows, artists[rows]] >= frequency_cap
+            bonuses[is_barred & is_outside] = 0
+        columns = np.argpartition(-worth[rows] - bonuses, SLATE_LENGTH, 1)[:, :SLATE_LENGTH]
+        chosen[rows[:, None], columns] = True
+        if has_rules:
+            for at, column in zip(*(chosen[rows] & is_outside).nonzero(), strict=True):
+                row = int(rows[at])
+                placed[listeners[row], artists[row, column]] += 1
+                if knows_skips and not requests.is_streamed(row, column):
+                    skipped[listeners[row], requests.items[row, column]] = True
+    return chosen
+
+
+def against_optimum(
+    requests: Requests, artists: NDArray, slates: list[Slate], frequency_cap: int = 0, knows_skips: bool = False
+) -> float:
     """Divides the cost of the slates by the lowest cost at which each artist gets the same net gain.
 
     `artists` numbers the artist or the campaign of each candidate, and is 0 unless the track is promoted. The optimum
     adds a bonus for each of them to the candidates' worth. What it still misses of a gain is priced with that bonus.
+    It respects the frequency cap and the skips that the nodes know. All requests lie in one window of the cap.
     """
     count = artists.max() + 1
     worth = requests.relevances / requests.relevances[:, :SLATE_LENGTH].sum(1, keepdims=True)
@@ -171,9 +224,7 @@ def against_optimum(requests: Requests, artists: NDArray, slates: list[Slate]) -
     bonus, step, last = np.full(count, 0.015), np.full(count, 0.002), np.zeros(count)
     for _ in range(60):
         bonus[0] = 0
-        values = worth + bonus[artists]
-        chosen = np.zeros_like(played)
-        np.put_along_axis(chosen, np.argpartition(-values, SLATE_LENGTH, 1)[:, :SLATE_LENGTH], True, 1)
+        chosen = best_slates(requests, artists, worth, bonus, frequency_cap, knows_skips)
         lacking = wanted - gains(chosen)
         lowest = len(slates) - worth[chosen].sum() + bonus @ lacking / stream_chance
         step = np.minimum(step * np.where(np.sign(lacking) * last < 0, 0.5, 1.1), 0.004)

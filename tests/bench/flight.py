@@ -4,7 +4,7 @@ A recommender that is trained on real listens sends the requests, as in `allocat
 two tracks from the head, the middle or the tail of the catalogue. A budget is at most half of the plays that the
 campaign could gain alone with its highest boost. With `--radio`, visits have lengths like real ones, which the ranker
 does not know. With `--final-stage`, a ranker of `final_stage.py` builds the slates. The exit code is 1 if the machine
-did not keep up, or if that ranker's oracle finds a fault.
+did not keep up, if the listener cost misses its target, or if that ranker's oracle finds a fault.
 
 Install `./src/client/python`, numpy and scipy with pip, then run
 `python tests/bench/flight.py PROGRAM --listens user_artists.dat`.
@@ -16,6 +16,7 @@ import argparse
 import asyncio
 import sys
 import time
+from collections import defaultdict
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
@@ -37,7 +38,7 @@ from nodes import BATCHES, cluster
 from numpy.typing import NDArray
 from recommender import SLATE_LENGTH, Recommender, Requests
 
-from andante import AsyncClient, AsyncOutcomeBatcher, Slate
+from andante import AsyncClient, AsyncOutcomeBatcher, History, Slate
 
 # Each part of the catalogue ends at this rank of popularity.
 PARTS = {"head": 150, "middle": 500, "tail": None}
@@ -46,6 +47,8 @@ BUDGETS = (10, 30, 100, 300)
 LEAD_S = 8
 # The default daily frequency cap.
 FREQUENCY_CAP = 3
+# The target for the listener cost, as a multiple of the optimum's.
+COST_RATIO_MAX = 1.25
 # The lengths of a radio's visits follow a log-logistic distribution, with this median and shape. Half of the visits
 # have up to 15 tracks, and a fifth reach the limit of 50.
 VISIT_MEDIAN, VISIT_SHAPE, VISIT_MAX = 14.5, 1.1, 50
@@ -141,6 +144,8 @@ async def measure(args: argparse.Namespace) -> None:
             service = FinalStage(clients, outcomes, RANKERS[args.final_stage], args.way)
         else:
             service = Service(clients, outcomes)
+        if args.histories:
+            service.histories = defaultdict(History)
         played = await fly(service, visits, lengths, campaigns, args)
         slates = [slate for visit in played for slate in visit]
         if args.final_stage:
@@ -155,7 +160,8 @@ async def measure(args: argparse.Namespace) -> None:
 
     show("listener cost", f"{np.mean([slate.listener_cost for slate in slates]):.2%}")
     if not args.radio and not args.final_stage:
-        show("listener cost against the optimum", f"{against_optimum(visits, owners[visits.items], slates):.2f}")
+        ratio = against_optimum(visits, owners[visits.items], slates, args.frequency_cap, args.histories)
+        show("listener cost against the optimum", f"{ratio:.2f}", ratio <= COST_RATIO_MAX)
     if args.final_stage:
         organic = [[int(track[1:]) for track in service.own_slates[row]] for row in range(len(lengths))]
     else:
@@ -178,6 +184,7 @@ def main() -> int:
     parser = flight_parser(__doc__)
     parser.add_argument("--frequency-cap", type=int, default=FREQUENCY_CAP, help="0 means none (default: 3)")
     parser.add_argument("--limit", type=float, help="a limit on listener cost, or 0 for none (default: 0.01)")
+    parser.add_argument("--histories", action="store_true", help="send each listener's promotions and skips")
     parser.add_argument("--radio", action="store_true", help="let a visit have any length instead of one slate")
     parser.add_argument("--organic-depth", type=int, default=0, help="what the ranker sends (default: none)")
     parser.add_argument("--requests", type=int, default=14_400, help="in the whole flight (default: 14400)")
@@ -185,6 +192,8 @@ def main() -> int:
     parser.add_argument("--final-stage", choices=RANKERS, help="a ranker with a final stage (default: none)")
     parser.add_argument("--way", choices=WAYS, default="scores", help="how that ranker calls (default: scores)")
     args = parser.parse_args()
+    if args.histories and (args.final_stage or args.radio):
+        parser.error("--histories cannot be combined with --final-stage or --radio")
     if args.final_stage and args.radio:
         parser.error("a final stage plays one slate for each visit, so it cannot be combined with --radio")
     return run_measurement(measure(args))

@@ -32,6 +32,9 @@ pub struct Allocation {
     pub net_gain: i64,
     /// The net gain divided by the billed plays, or 0.
     pub net_gain_share: f64,
+    /// The streams that each campaign has gained against not booking while the others do, as a share of the paid ones. It
+    /// is `None` unless the market is offline, and its sampled visits have one slate that no ranker changes.
+    pub booking_gain_share: Option<f64>,
     /// The share of the paid plays that their visit would have had without promotion.
     pub anyway_share: f64,
     /// The number of campaigns with a net gain below 0.
@@ -274,6 +277,7 @@ impl<'a> Hearing<'a> {
             outsiders_loss: share(self.outsiders[0] as f64 - self.outsiders[1] as f64, self.outsiders[0] as f64),
             net_gain,
             net_gain_share: share(net_gain as f64, balances.iter().map(|balance| balance.billed as f64).sum()),
+            booking_gain_share: None,
             anyway_share: share(self.anyway as f64, (self.anyway + self.gained) as f64),
             losing_campaigns: self.gains.iter().filter(|gain| **gain < 0).count(),
             popularity: Popularity::ALL.map(class).into_iter().filter(|class| class.campaigns > 0).collect(),

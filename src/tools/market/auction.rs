@@ -1,6 +1,6 @@
 //! The auction of a slate on one node, which lasts until all its tokens are decided.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use andante_actor::{
     auction::{Auction, AuctionRequest, Awarded, Refused},
@@ -107,6 +107,37 @@ impl SlateAuction {
         let Self { field, auction, awarded, .. } = self;
         let cells = |candidate: u32| &field.cells[candidate as usize][..];
         auction.conclude(&field.request(query), cells, awarded, &awarded.contest.winners).cost
+    }
+
+    /// For each campaign that has won or protected a candidate, the slate if it alone had not been booked. The other
+    /// campaigns keep their bids. Returns the sum over those campaigns of the `streams` that their own tracks would lack.
+    pub(super) fn gain_against_not_booking(&self, query: &ScoreQuery, protects_rivals: bool, streams: &[f64]) -> f64 {
+        let Self { field, auction, awarded, .. } = self;
+        let mut campaigns = BTreeSet::new();
+        for winner in self.winners() {
+            campaigns.insert(winner.campaign);
+        }
+        for &(candidate, entry) in &awarded.protected {
+            campaigns.insert(field.cells[candidate as usize][entry].key);
+        }
+        let with = self.slate(self.winners());
+        let mut gain = 0.0;
+        for campaign in campaigns {
+            let mut others = Auction::new(&field.organic, auction.context.ceiling, protects_rivals);
+            others.paid.extend(auction.paid.iter().filter(|bid| bid.campaign != campaign));
+            let is_barred = &|_, cell: &Cell| cell.key == campaign;
+            let request = AuctionRequest { is_barred, ..field.request(query) };
+            let contest = others.contest(&request, |candidate| &field.cells[candidate as usize]).contest;
+            let without = field.organic.arrange(&contest, &field.relevances, &contest.winners);
+            for (slate, sign) in [(&with, 1.0), (&without, -1.0)] {
+                for &candidate in slate {
+                    if field.cells[candidate as usize].iter().any(|cell| cell.key == campaign) {
+                        gain += sign * streams[candidate as usize];
+                    }
+                }
+            }
+        }
+        gain
     }
 
     /// The positions of the slate's tracks, if these winners are played.

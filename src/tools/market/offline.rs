@@ -70,6 +70,10 @@ struct Market<'a> {
     opt_in_costs: f64,
     /// The slates that the nodes have measured, and their summed cost.
     measured: (u64, f64),
+    /// In the sampled slates, the expected streams of the paid placements, and those that the campaigns have gained against
+    /// not booking.
+    paid_streams: f64,
+    gained_streams: f64,
 }
 
 /// What a node knows of one ranking model on one surface.
@@ -129,6 +133,8 @@ impl<'a> Market<'a> {
             retry_ms: 0,
             opt_in_costs: 0.0,
             measured: (0, 0.0),
+            paid_streams: 0.0,
+            gained_streams: 0.0,
         })
     }
 
@@ -150,7 +156,10 @@ impl<'a> Market<'a> {
         self.cluster.finish(self.world.end_ms + AFTER_FLIGHT_MS);
         let campaigns = 0..self.world.campaigns.len();
         let balances: Vec<_> = campaigns.map(|campaign| self.cluster.balance(campaign)).collect();
-        let report = Report::new(&self.record, &balances, self.cluster.lost());
+        let mut report = Report::new(&self.record, &balances, self.cluster.lost());
+        if self.paid_streams > 0.0 {
+            report.allocation.booking_gain_share = Some(self.gained_streams / self.paid_streams);
+        }
         let artists = self.world.carriers.len();
         let opt_ins = (artists > 0).then(|| OptIns {
             artists,
@@ -214,6 +223,7 @@ impl<'a> Market<'a> {
             if self.contest_again(&mut draft) {
                 continue;
             }
+            self.compare_with_not_booking(&draft);
             self.measure(&mut draft);
             self.release_surplus(&mut draft, now_ms);
             let slate = self.finish(&draft);
@@ -327,6 +337,22 @@ impl<'a> Market<'a> {
         draft.auction = Some(auction);
         self.ask_for_tokens(draft, &winners);
         !winners.is_empty()
+    }
+
+    /// Counts what a sampled slate gains its campaigns. One slate cannot show what a longer visit or a ranker's own model
+    /// would have played.
+    fn compare_with_not_booking(&mut self, draft: &Draft) {
+        let request = &draft.visit.request;
+        let is_whole_visit = self.options.slates <= 1.0 && self.options.recording.is_none();
+        if !is_whole_visit || self.world.final_stage().is_some() || !self.world.is_sampled(request) {
+            return;
+        }
+        let Some(auction) = &draft.auction else { return };
+        let streams: Vec<f64> = request.candidates.iter().map(|candidate| candidate.stream_chance.into()).collect();
+        self.gained_streams += auction.gain_against_not_booking(&draft.query, self.options.protects_rivals, &streams);
+        for winner in auction.winners() {
+            self.paid_streams += streams[winner.candidate as usize];
+        }
     }
 
     /// Concludes the auction, and gives its slate to the node's meter.

@@ -72,3 +72,23 @@ fn daily_caps_are_kept_and_the_budgets_are_still_delivered() {
     assert!(report.daily_cap_used.is_some_and(|used| (0.95..=1.0).contains(&used)), "{:?}", report.daily_cap_used);
     assert!(report.utilisation[2] >= 0.97 && report.overspend_micros == 0, "{:?}", report.utilisation);
 }
+
+#[test]
+fn a_label_gains_what_it_pays_for_although_an_oversold_market_lowers_the_net_gain() {
+    let options =
+        Options { campaigns: 600, requests: 1_500, slate_length: 10, cost_limit: Some(0.01), ..Options::default() };
+    let allocation = run(&Options { reports: Reports::Complete, ..options }).unwrap().allocation;
+    let booking_gain_share = allocation.booking_gain_share.expect("its visits have one slate");
+    assert!(
+        allocation.net_gain_share < 0.8 && booking_gain_share >= 0.95,
+        "{} {booking_gain_share}",
+        allocation.net_gain_share
+    );
+}
+
+#[test]
+fn the_only_campaign_of_a_market_gains_exactly_what_it_pays_for() {
+    let options = Options { campaigns: 1, requests: 1_000, slate_length: 10, ..Options::default() };
+    let booking_gain_share = run(&options).unwrap().allocation.booking_gain_share.expect("it has placements");
+    assert!((booking_gain_share - 1.0).abs() < 1e-6, "{booking_gain_share}");
+}

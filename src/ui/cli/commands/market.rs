@@ -382,6 +382,13 @@ fn print_allocation(out: &mut impl Write, allocation: &Allocation, args: &Args) 
         "net gain      {net_gain} plays, which is {} of the billed ones",
         percent::<1>(allocation.net_gain_share)
     )?;
+    if let Some(share) = allocation.booking_gain_share {
+        writeln!(
+            out,
+            "booking gain  {} of the paid plays, against not booking while the others do",
+            percent::<1>(share)
+        )?;
+    }
     writeln!(
         out,
         "anyway        {} of the paid plays would have come without promotion",
