@@ -289,12 +289,9 @@ impl Scheduler {
         let mut latest = Latest { cluster_id: cluster_id.to_owned(), ..Latest::default() };
         if let Some(backup) = newest(&store::list(&self.target).await?, cluster_id, now_ms) {
             latest.begun_ms = backup.begun_ms;
-            latest.archive = match store::manifest(&self.target, &backup.name).await {
-                Ok(manifest) => manifest.archive,
-                // No archive continues such a backup, so the next one is made at once.
-                Err(TargetError::Backup(BackupError::Damaged(_))) => None,
-                Err(error) => return Err(error),
-            };
+            // No archive continues a damaged backup, so the next one is made at once.
+            let manifest = store::undamaged_manifest(&self.target, &backup.name).await?;
+            latest.archive = manifest.and_then(|manifest| manifest.archive);
         }
         Ok(latest)
     }

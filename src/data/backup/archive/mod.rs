@@ -11,7 +11,7 @@
 //!
 //! An archive has no gaps, and runs on while further backups are made. Each backup names the file from which it needs the
 //! archive, and the files before that of the newest backup are removed. Nodes purge their logs without regard to the
-//! archive. If that loses entries, a new archive and a new backup begin.
+//! archive. If that loses entries, a new archive and a new backup begin. The ended archive stays with its last backup.
 //!
 //! [`Segment`] and [`Replay`] use no files, clocks or threads, so that the simulation can run them.
 

@@ -27,7 +27,7 @@ pub(crate) struct ArchiveReader {
 }
 
 impl ArchiveReader {
-    /// Verifies the files that continue the backup in `dir`. There are none unless it is the newest backup of a schedule.
+    /// Verifies the files that continue the backup in `dir`. There are none unless it is the last backup of an archive.
     pub(crate) fn open(dir: &Path, manifest: &Manifest) -> Result<Self, BackupError> {
         let mut cluster = Manifest::read_cluster_records(dir)?;
         cluster.complete_ms = manifest.begun_ms;

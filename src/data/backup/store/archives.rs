@@ -6,7 +6,7 @@ use andante_file_store::Target;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::listing::archive_of;
+use super::{list, listing::archive_of, undamaged_manifest};
 use crate::{
     ArchiveLink, BackupError, TargetError,
     archive::{file_name, file_number},
@@ -66,6 +66,9 @@ pub(crate) async fn remove(target: &Target, folder: &str, numbers: &[u64]) -> Re
 
 /// Removes the part of a cluster's archives that its newest backup does not need. The file before the backup's first one
 /// stays, so that a restarted scheduler finds where to continue. So does the `running` archive.
+///
+/// An archive that has ended stays as long as its last backup. It may have writes that the cluster has lost, for example
+/// because the nodes were started from old copies of their disks.
 pub(crate) async fn trim(
     target: &Target,
     cluster_id: &str,
@@ -82,7 +85,7 @@ pub(crate) async fn trim(
                 numbers.retain(|number| number + 1 < link.first_file);
                 remove(target, &folder, &numbers).await?;
             }
-            _ if running == Some(&*folder) => {}
+            _ if running == Some(&*folder) || continues_a_backup(target, &folder, &numbers).await? => {}
             _ => match target {
                 Target::Directory(root) => {
                     let path = root.join(&folder);
@@ -93,6 +96,17 @@ pub(crate) async fn trim(
         }
     }
     Ok(())
+}
+
+/// Whether a stored backup begins at one of these files of an archive.
+async fn continues_a_backup(target: &Target, folder: &str, numbers: &[u64]) -> Result<bool, TargetError> {
+    for backup in list(target).await?.iter().filter(|backup| backup.complete) {
+        let link = undamaged_manifest(target, &backup.name).await?.and_then(|manifest| manifest.archive);
+        if link.is_some_and(|link| link.folder == folder && numbers.contains(&link.first_file)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Copies the files that a backup needs into a folder of the archive's name in `to`.

@@ -99,10 +99,31 @@ pub(crate) async fn manifest(target: &Target, name: &str) -> Result<Manifest, Ta
     Ok(blocking(move || Manifest::read(&dir)).await?)
 }
 
-/// Whether a backup is its cluster's newest. The archive continues only that one, so an older one is restored as it was made.
+/// Works like [`manifest`], but returns `None` for a damaged one.
+pub(crate) async fn undamaged_manifest(target: &Target, name: &str) -> Result<Option<Manifest>, TargetError> {
+    match manifest(target, name).await {
+        Err(TargetError::Backup(BackupError::Damaged(_))) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Whether a backup is its cluster's newest.
 fn is_newest(stored: &[StoredBackup], manifest: &Manifest) -> bool {
     let own: Vec<StoredBackup> = stored.iter().filter(|backup| backup.is_of(&manifest.cluster_id)).cloned().collect();
     choose(&own, None, SystemClock::default().now_ms()).is_some_and(|newest| newest.begun_ms == manifest.begun_ms)
+}
+
+/// The name of the backup that its cluster made next.
+fn next_after<'a>(stored: &'a [StoredBackup], manifest: &Manifest) -> Option<&'a str> {
+    let later =
+        stored.iter().filter(|backup| backup.is_of(&manifest.cluster_id) && backup.begun_ms > manifest.begun_ms);
+    later.filter(|backup| backup.complete).min_by_key(|backup| backup.begun_ms).map(|backup| &*backup.name)
+}
+
+/// Whether an archive had ended before this later backup. An archive continues only the last backup that was made while it
+/// ran, so an earlier one is restored as it was made.
+fn has_ended(link: &ArchiveLink, next: Option<Manifest>) -> bool {
+    next.is_some_and(|next| next.archive.is_none_or(|other| other.folder != link.folder))
 }
 
 /// The local folder of the archive that continues the backup in `dir`. It lies in `dir` after a download, and otherwise
@@ -122,7 +143,8 @@ pub(crate) fn archive_folder(
         return Ok(None);
     }
     let stored = list_directory(root).map_err(BackupError::io(root))?;
-    Ok(is_newest(&stored, manifest).then_some(folder))
+    let next = next_after(&stored, manifest).and_then(|name| Manifest::read(&root.join(name)).ok());
+    Ok((is_newest(&stored, manifest) || has_ended(link, next)).then_some(folder))
 }
 
 /// Finds the backup with this name, or the newest one. The backups of the cluster `ignored` do not count as the newest,
@@ -205,9 +227,13 @@ async fn download_to(
     stored: &[StoredBackup],
     to: &Path,
 ) -> Result<(), TargetError> {
+    let next = match next_after(stored, manifest) {
+        Some(name) => undamaged_manifest(target, name).await?,
+        None => None,
+    };
     // The manifest comes last, so that an interrupted download never looks complete.
     if let Some(link) = &manifest.archive
-        && is_newest(stored, manifest)
+        && (is_newest(stored, manifest) || has_ended(link, next))
     {
         archives::fetch(target, link, to).await?;
     }

@@ -165,25 +165,45 @@ async fn a_torn_last_file_is_left_out_and_written_again_but_any_other_damage_is_
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_that_the_nodes_have_purged_lead_to_a_new_backup_and_the_older_one_stays_as_it_was_made() {
+async fn entries_that_the_nodes_have_purged_lead_to_a_new_backup_and_the_ended_archive_stays() {
     let mut setup = served::Setup::default();
     setup.settings.snapshot_every_entries = 10;
     let node = Served::start_as(setup).await;
     let backups = Backups::new();
-    backups.while_archiving(&node, backups.until_complete(&node)).await;
+    backups
+        .while_archiving(&node, async {
+            backups.until_complete(&node).await;
+            node.create(served::spec("archived")).await;
+            backups.until_complete(&node).await;
+        })
+        .await;
     let first = backups.newest("").await;
     for i in 0..200 {
         node.create(served::spec(&format!("c{i}"))).await;
         wait_a_moment().await;
     }
     backups.while_archiving(&node, backups.until_complete(&node)).await;
-    assert_eq!((backups.count().await, backups.verified().await.expect("is whole").campaigns), (2, 200));
+    assert_eq!((backups.count().await, backups.verified().await.expect("is whole").campaigns), (2, 201));
     let older = backup::verify(&first, |_| {}).expect("is whole");
-    assert_eq!((older.campaigns, older.archive_files), (0, 0));
-    let is_archive = |entry: &std::io::Result<fs::DirEntry>| {
-        entry.as_ref().is_ok_and(|entry| entry.file_name().to_string_lossy().starts_with("archive-"))
-    };
-    assert_eq!(fs::read_dir(backups.0.path()).expect("lists").filter(is_archive).count(), 1);
+    assert_eq!((older.manifest.campaigns, older.campaigns), (0, 1));
+
+    // The archive goes with its backup.
+    fs::remove_dir_all(&first).expect("removes");
+    let schedule = Schedule { every: Duration::from_secs(3_600), keep: 9 };
+    let scheduler = Scheduler::new(client([node.grpc]), backups.target(), None, schedule).expect("locks");
+    let left = backups.files().await;
+    let folder = backups.0.path().join(older.manifest.archive.expect("has an archive").folder);
+    assert!(folder.exists());
+    let made = with_file_threads(async {
+        loop {
+            // The dropped scheduler keeps its turn for two minutes.
+            if let Some(made) = scheduler.once(&|_| {}).await.expect("answers") {
+                break made;
+            }
+            tokio::time::sleep(Duration::from_secs(10)).await;
+        }
+    });
+    assert!(made.await.complete && !folder.exists() && left.iter().all(|file| file.exists()));
     node.stop().await;
 }
 

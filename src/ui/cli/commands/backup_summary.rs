@@ -11,8 +11,7 @@ use super::target::TargetArgs;
 pub(super) struct Source {
     #[command(flatten)]
     target_args: TargetArgs,
-    /// The name of the backup, as `andante backup list` shows it. The default is the newest one. Only the newest one is
-    /// continued by the archive.
+    /// The name of the backup, as `andante backup list` shows it. The default is the newest one.
     #[arg(long)]
     name: Option<String>,
 }
