@@ -10,6 +10,7 @@ use std::{future::pending, mem::take, sync::Arc, time::Duration};
 
 use andante_api::v1::{OutcomeEvent, OutcomeKind, OutcomeStatus, ReversalStatus};
 use andante_client::{CallError, Client, Reported, Reversed};
+use andante_env::{Clock as _, SystemClock};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +21,9 @@ use crate::{
     monitor::Outage,
     reject::Reject,
 };
+
+/// A restored cluster keeps the old cluster's keys for at least this long.
+const RECENT_MS: u64 = 86_400_000;
 
 pub(crate) struct Sender {
     pub(crate) client: Client,
@@ -82,8 +86,9 @@ impl Sender {
         batch: &mut Batch,
         hurry: &CancellationToken,
     ) -> Result<(), IngestError> {
+        let now_ms = SystemClock::default().now_ms();
         let settle = |line, event: OutcomeEvent, result: Reported| {
-            let tally = tally(&event, &result, line <= batch.repeated_lines);
+            let tally = tally(&event, &result, line <= batch.repeated_lines, now_ms);
             batch.counts.count(tally);
             batch.counts.billed_micros = batch.counts.billed_micros.saturating_add(result.billed_micros);
             if matches!(tally, Tally::Refused | Tally::TooLate | Tally::Unfunded | Tally::Lost | Tally::Unknown) {
@@ -153,7 +158,13 @@ impl Sender {
     }
 }
 
-fn tally(event: &OutcomeEvent, result: &Reported, is_repeated: bool) -> Tally {
+/// Whether a token is so new that no cluster can have forgotten its key. `src/campaign/token.rs` has the layout.
+fn is_recent(token: &[u8], now_ms: u64) -> bool {
+    let issued_s = token.get(43..47).filter(|_| token.len() == 64).and_then(|bytes| bytes.try_into().ok());
+    issued_s.is_some_and(|bytes| u64::from(u32::from_be_bytes(bytes)) * 1_000 + RECENT_MS > now_ms)
+}
+
+fn tally(event: &OutcomeEvent, result: &Reported, is_repeated: bool, now_ms: u64) -> Tally {
     let is_play = needs_length(event.kind(), event.last);
     let may_bill = is_play || event.kind() == OutcomeKind::Impression;
     match result.status {
@@ -166,6 +177,8 @@ fn tally(event: &OutcomeEvent, result: &Reported, is_repeated: bool) -> Tally {
         OutcomeStatus::RefusedClosed if result.lost => Tally::Lost,
         // In a late window, every impression of a campaign that pays for streams gets this status.
         OutcomeStatus::ClosedUnknown if !is_play => Tally::Expired,
+        // A restore has lost its key or its campaign, so an earlier billing may be lost too.
+        OutcomeStatus::InvalidToken if is_recent(&event.token, now_ms) => Tally::Refused,
         OutcomeStatus::ClosedUnknown | OutcomeStatus::InvalidToken if is_repeated => Tally::Repeated,
         OutcomeStatus::ClosedUnknown => Tally::Unknown,
         OutcomeStatus::RefusedClosed => Tally::TooLate,
@@ -206,10 +219,31 @@ mod tests {
                 billed_micros: 0,
                 tries: 1,
             };
-            assert_eq!(tally(&event, &result, false), expected, "{event:?} {status:?}");
+            assert_eq!(tally(&event, &result, false, 0), expected, "{event:?} {status:?}");
             let again = if [Tally::Unknown, Tally::Refused].contains(&expected) { Tally::Repeated } else { expected };
-            assert_eq!(tally(&event, &result, true), again, "{event:?} {status:?}");
+            assert_eq!(tally(&event, &result, true, 0), again, "{event:?} {status:?}");
         }
+    }
+
+    #[test]
+    fn a_repeated_row_is_rejected_if_its_token_is_recent_but_unknown_or_its_reservation_is_lost() {
+        let mut token = [3; 64];
+        token[43..47].copy_from_slice(&1_800_000_000_u32.to_be_bytes());
+        let event = event::playing(&token, Duration::from_secs(40));
+        let answer = |status, lost| Reported {
+            status,
+            late: false,
+            lost,
+            detail: String::new(),
+            placement_id: String::new(),
+            maybe_applied: false,
+            billed_micros: 0,
+            tries: 1,
+        };
+        let after = |result, age_ms: u64| tally(&event, &result, true, 1_800_000_000_000 + age_ms);
+        assert_eq!(after(answer(OutcomeStatus::InvalidToken, false), RECENT_MS - 1), Tally::Refused);
+        assert_eq!(after(answer(OutcomeStatus::InvalidToken, false), RECENT_MS), Tally::Repeated);
+        assert_eq!(after(answer(OutcomeStatus::RefusedClosed, true), 0), Tally::Lost);
     }
 
     #[test]

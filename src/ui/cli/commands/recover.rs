@@ -15,7 +15,7 @@ use comfy_table::Table;
 use serde::Serialize;
 use tokio::task::spawn_blocking;
 
-use super::restore::{PAUSED, REPORT_AGAIN};
+use super::restore::{PAUSED, REPORT_AGAIN, names_second};
 
 const HELP: &str = "\
 Examples:
@@ -116,19 +116,19 @@ enum Answer {
 }
 
 impl Answer {
-    /// Only the time itself confirms the `latest` entry, so that no habitual "yes" spends money twice.
-    fn parse(text: &str, latest: Option<&str>) -> Self {
+    /// Only the time itself confirms the latest entry, so that no habitual "yes" spends money twice.
+    fn parse(text: &str, latest_ms: Option<u64>) -> Self {
         match text.to_lowercase().as_str() {
             "y" | "yes" => Self::Recover,
-            _ if latest == Some(text) => Self::RecoverAsCurrent,
+            _ if latest_ms.is_some_and(|latest_ms| names_second(text, latest_ms)) => Self::RecoverAsCurrent,
             _ => Self::Stop,
         }
     }
 }
 
 async fn ask(report: &Report, paused: bool, output: Output) -> anyhow::Result<Answer> {
-    let latest = (report.may_lack_writes && !paused && report.latest_ms > 0).then(|| time::show(report.latest_ms));
-    let choices = match &latest {
+    let latest_ms = (report.may_lack_writes && !paused && report.latest_ms > 0).then_some(report.latest_ms);
+    let choices = match latest_ms.map(time::show) {
         Some(latest) => format!(
             "\nEnter y to start it paused. If the lost nodes stopped at {latest}, enter that time instead, and campaigns \
              run at once. [y/TIME/N]"
@@ -138,7 +138,7 @@ async fn ask(report: &Report, paused: bool, output: Output) -> anyhow::Result<An
     let node = report.node_id;
     let text =
         output.ask(format!("Turn node {node} into a single-node cluster and accept these losses?{choices}")).await?;
-    Ok(text.map_or(Answer::Stop, |text| Answer::parse(&text, latest.as_deref())))
+    Ok(text.map_or(Answer::Stop, |text| Answer::parse(&text, latest_ms)))
 }
 
 /// Reads the stopped nodes. If the operator must choose between two sides, shows both and asks on a terminal.
@@ -244,7 +244,8 @@ mod tests {
     #[test]
     fn only_the_time_of_the_latest_entry_confirms_it() {
         let latest = "2026-01-01T00:00:00Z";
-        let answers = ["Y", latest, "2026-01-01T00:00:01Z", ""].map(|text| Answer::parse(text, Some(latest)));
+        let answers =
+            ["Y", latest, "2026-01-01T00:00:01Z", "now"].map(|text| Answer::parse(text, Some(1_767_225_600_476)));
         assert_eq!(answers, [Answer::Recover, Answer::RecoverAsCurrent, Answer::Stop, Answer::Stop]);
         assert_eq!(Answer::parse(latest, None), Answer::Stop);
     }

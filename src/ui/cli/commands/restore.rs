@@ -111,7 +111,17 @@ async fn is_confirmed(complete_ms: u64, output: Output) -> anyhow::Result<bool> 
         "If the old cluster was lost within seconds of {second}, enter that time, and campaigns run at once. Otherwise \
          press Enter. [TIME/N]"
     );
-    Ok(output.ask(question).await? == Some(second))
+    let answer = output.ask(question).await?.unwrap_or_default();
+    let is_confirmed = names_second(&answer, complete_ms);
+    if !is_confirmed && !answer.is_empty() {
+        output.note(format!("The answer is not the time {second}, so nothing is confirmed."));
+    }
+    Ok(is_confirmed)
+}
+
+/// Whether a text is a time in the same second. A time like `now` never is.
+pub(super) fn names_second(text: &str, at_ms: u64) -> bool {
+    time::parse_at(text, 0).is_ok_and(|named_ms| named_ms / 1_000 == at_ms / 1_000)
 }
 
 fn describe(source: &str, restored: &Restored, summary: &Summary) -> String {
