@@ -106,13 +106,14 @@ fn fifty_busy_nodes_send_one_report_for_twenty_opportunities_and_deliver_small_b
 #[test]
 #[allow(clippy::print_stdout, reason = "the manual quotes the figures")]
 fn forty_nodes_claim_by_themselves_although_their_allowances_stay_open() {
-    // The traffic lasts for six allowances of each node. One late request extends the flight, because only the leader has
+    // The traffic lasts for six allowances of each node. Hourly requests extend the flight, because only the leader has
     // tokens in a flight's last hours.
     const REQUESTS: u64 = 40_000;
     const TRAFFIC_MS: u64 = 6 * 60 * MINUTE_MS;
     let mut rng = StdRng::seed_from_u64(1);
     let mut text = String::new();
-    for at_ms in (0..REQUESTS).map(|request| request * TRAFFIC_MS / REQUESTS).chain([2 * TRAFFIC_MS]) {
+    let hourly_ms = (TRAFFIC_MS..=2 * TRAFFIC_MS).step_by(60 * MINUTE_MS as usize);
+    for at_ms in (0..REQUESTS).map(|request| request * TRAFFIC_MS / REQUESTS).chain(hourly_ms) {
         text += &just_below_the_slate(at_ms, &["t".into()], 10, &mut rng);
     }
     let mut recording = Recording::read(&text).unwrap();
