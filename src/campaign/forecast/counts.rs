@@ -268,13 +268,6 @@ impl Counts {
     pub fn restore(mut traffic: CountedTraffic, rows_max: usize, now_ms: u64) -> Option<Self> {
         let is_whole = [0, WINDOWS].contains(&traffic.windows.len())
             && traffic.windows.iter().all(|window| window.hours.len() == HOURS);
-        if traffic.listeners.as_ref().is_some_and(RepeatSketch::is_foreign) {
-            // The four sketches must describe the same requests, so they all begin anew.
-            traffic.listeners = None;
-            traffic.candidates = None;
-            traffic.tracks = None;
-            traffic.distinct_listeners.clear();
-        }
         let stored = std::mem::take(&mut traffic.distinct_listeners);
         let listeners = [0, 1].map(|week| Sketch::from_proto(stored.get(week)).unwrap_or_default());
         let traffic = CountedTraffic { until_ms: now_ms, ..traffic };

@@ -147,9 +147,6 @@ impl Evidence {
         let [listeners, candidates, tracks] = [(); 3].map(|()| RepeatSketch::empty());
         let mut pooled = Sketches { listeners, candidates, tracks, distinct: Sketch::default() };
         for node in &self.nodes {
-            if node.listeners.as_ref().is_some_and(RepeatSketch::is_foreign) {
-                continue;
-            }
             node.listeners.iter().for_each(|sketch| pooled.listeners.pool(sketch));
             node.candidates.iter().for_each(|sketch| pooled.candidates.pool(sketch));
             node.tracks.iter().for_each(|sketch| pooled.tracks.pool(sketch));

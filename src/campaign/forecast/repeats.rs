@@ -36,15 +36,7 @@ impl RepeatSketch {
         self.squares *= decay * decay;
     }
 
-    /// Whether it has another number of sums, as the sketches of version 0.8.0 do. It then cannot be added to ours.
-    pub(super) fn is_foreign(&self) -> bool {
-        self.sums.len() != SUMS
-    }
-
     pub(super) fn pool(&mut self, other: &Self) {
-        if other.is_foreign() {
-            return;
-        }
         self.sums.iter_mut().zip(&other.sums).for_each(|(sum, other)| *sum += other);
         self.items += other.items;
         self.squares += other.squares;

@@ -700,13 +700,3 @@ fn a_suggestion_leaves_a_cheaper_rival_what_it_has_booked() {
     let answer = predict(&evidence, &Market { asked: 1, ..world.market(vec![dear, rival]) });
     assert_near(answer.predictions[0].deliverable_plays, 0.6 * alone.deliverable_plays, 0.1);
 }
-
-#[test]
-fn counts_with_the_smaller_sketches_of_an_earlier_release_keep_all_but_those() {
-    let mut world = World::new(20, 0.0);
-    world.count(100, SLATE);
-    let mut stored = world.nodes[0].stored();
-    stored.listeners.as_mut().expect("it has counted").sums.truncate(256);
-    let restored = Counts::restore(stored.clone(), 10_000, world.now_ms).expect("has this form").stored();
-    assert_eq!((restored.listeners, restored.candidates, restored.windows), (None, None, stored.windows));
-}

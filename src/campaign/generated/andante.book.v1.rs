@@ -2880,10 +2880,10 @@ pub struct CountedTraffic {
     #[prost(uint64, tag = "10")]
     pub outcomes_ms: u64,
     /// How often the same listener returns.
-    #[prost(message, optional, tag = "11")]
+    #[prost(message, optional, tag = "18")]
     pub listeners: ::core::option::Option<RepeatSketch>,
     /// How often the same listener gets the same candidate near the slate again.
-    #[prost(message, optional, tag = "12")]
+    #[prost(message, optional, tag = "19")]
     pub candidates: ::core::option::Option<RepeatSketch>,
     /// The relative variance by which a track's share of the requests changes in a millisecond. Only a reply has it.
     #[prost(double, tag = "13")]
@@ -2892,10 +2892,10 @@ pub struct CountedTraffic {
     #[prost(double, tag = "14")]
     pub drift_weight: f64,
     /// How often any two requests have the same candidate.
-    #[prost(message, optional, tag = "15")]
+    #[prost(message, optional, tag = "20")]
     pub tracks: ::core::option::Option<RepeatSketch>,
     /// The different listeners of the current week of observed time, and those of the week before.
-    #[prost(message, repeated, tag = "16")]
+    #[prost(message, repeated, tag = "21")]
     pub distinct_listeners: ::prost::alloc::vec::Vec<Sketch>,
     /// When the node last took over the counts of a node that left, or 0.
     #[prost(uint64, tag = "17")]
