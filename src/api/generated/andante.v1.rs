@@ -14020,9 +14020,8 @@ pub enum OutcomeStatus {
     /// The token's allowance closed so long ago that it is no longer remembered. This event did not bill, but an earlier
     /// report may have.
     ClosedUnknown = 6,
-    /// The token is damaged or was not issued by this cluster. A token is also invalid if the cluster has been restored
-    /// from a backup since it was issued, or if its campaign was deleted and created again and the retry window has
-    /// passed.
+    /// The token is damaged, or was issued neither by this cluster nor by one from which it was restored. A token is also
+    /// invalid if its campaign was deleted and created again and the retry window has passed.
     InvalidToken = 7,
     /// The token's campaign no longer exists, so nothing was recorded. During the retry window after the deletion, an
     /// event that was recorded earlier gets DUPLICATE or RELEASED instead. After the window, it gets this status too.
