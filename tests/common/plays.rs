@@ -106,7 +106,8 @@ impl Plays {
 
     /// `andante` with these words, in the cluster's folder and with the addresses of all its nodes.
     pub(crate) fn command(&self, words: &str) -> Command {
-        let is_offline = ["backup verify", "feed compact", "feed gaps"].iter().any(|command| words.starts_with(command));
+        let is_offline =
+            ["backup verify", "feed compact", "feed gaps"].iter().any(|command| words.starts_with(command));
         let words: Vec<&str> =
             words.split(' ').chain(["--timeout", "60s"].into_iter().filter(|_| !is_offline)).collect();
         let mut command = andante(&self.cluster, &words);
