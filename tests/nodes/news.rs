@@ -17,6 +17,7 @@ use andante_client::{Client, ClientConfig};
 use andante_cluster::ShardId;
 use andante_testkit::{
     campaign::spec,
+    findings::ROUND,
     slates,
     trio::{NODES, PATIENCE, ServedApi, Trio, slate_request},
     wires::Position,
@@ -124,9 +125,10 @@ async fn a_leader_bars_a_track_within_a_second_although_it_has_no_replica_of_the
     put(true).await;
     let promoting = Spec { tracks: vec![track_id.clone()], ..spec("a") };
     leader.campaigns().create("a", promoting, trio.deadline()).await.expect("creates");
-    sleep(Duration::from_secs(3)).await;
+    // The leader forecasts a new campaign once, which asks all nodes.
+    sleep(2 * ROUND).await;
     let reads = leader.metrics().peer.count(PeerCall::Read);
-    sleep(Duration::from_secs(5)).await;
+    sleep(ROUND).await;
     assert_eq!(leader.metrics().peer.count(PeerCall::Read), reads, "nothing has changed");
 
     put(false).await;
