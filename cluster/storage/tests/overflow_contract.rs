@@ -88,7 +88,8 @@ fn saved_rows_survive_a_restart_and_entries_can_be_applied_again() {
 
 #[test]
 fn a_damaged_torn_or_misplaced_file_is_never_read_and_its_rows_can_be_copied_again() {
-    let damages: [fn(&mut Vec<u8>, Vec<u8>); 4] = [
+    type Damage = fn(&mut Vec<u8>, Vec<u8>);
+    let damages: [Damage; 4] = [
         |content, _| content[1_000] ^= 1,
         |content, _| content.truncate(CHUNK_BYTES),
         |content, _| content.clear(),

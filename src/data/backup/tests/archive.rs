@@ -25,16 +25,15 @@ impl Backups {
     }
 
     /// Runs a scheduler until `work` is done, and then drops it as a crash would.
-    async fn while_archiving<T>(&self, node: &Served, work: impl Future<Output = T>) -> T {
+    fn while_archiving<T>(&self, node: &Served, work: impl Future<Output = T>) -> impl Future<Output = T> {
         let schedule = Schedule { every: Duration::from_secs(3_600), keep: 9 };
         let scheduler = Scheduler::new(client([node.grpc]), self.target(), None, schedule).expect("locks");
-        with_file_threads(async {
+        Box::pin(with_file_threads(async move {
             tokio::select! {
                 failed = scheduler.run(&|_| {}) => panic!("{failed:?}"),
                 done = work => done,
             }
-        })
-        .await
+        }))
     }
 
     async fn newest(&self, restored_id: &str) -> PathBuf {
