@@ -122,6 +122,9 @@ async fn no_row_is_lost_in_30_minutes_of_1700_plays_a_second() {
     assert_eq!(rows, u64::from(SECONDS * PLAYS_PER_SECOND));
     let on_disk = backlog.first_position;
     let bytes = host.overflow_usage().bytes;
-    println!("{rows} rows were read in {:?}. {on_disk} of them took {bytes} bytes on disk", begun.elapsed());
+    andante_testkit::inject::show(format!(
+        "{rows} rows were read in {:?}. {on_disk} of them took {bytes} bytes on disk",
+        begun.elapsed()
+    ));
     host.shutdown().await.expect("stops");
 }
