@@ -1,7 +1,7 @@
 //! The campaigns that carry opt-ins: fences, renewals, removals and the log for a royalty system.
 
 use andante_campaign::{
-    book::{Book, carriers::owner_key},
+    book::{Book, Loss, carriers::owner_key},
     day::DAY_MS,
     history::{Dimension, FOLDED_DAY, Member},
     limits::{CARRIER_KEPT_MS, MICROS_MAX, OPT_IN_FENCES_MAX, OPT_IN_LOG_BYTES_MAX, TIME_MAX_MS},
@@ -282,6 +282,16 @@ fn setting_shard_time_moves_back_what_a_clock_that_was_ahead_has_logged() {
     stage.now_ms = START_MS + HOUR_MS;
     stage.apply(Kind::SetShardTime(SetShardTime { now_ms: stage.now_ms }));
     assert_eq!((stage.spans(), stage.bill(1)), (vec!["t-0 ann 0..".to_owned()], 1));
+}
+
+#[test]
+fn a_recovery_skips_the_allowance_numbers_of_a_carrier_and_leaves_its_money_free() {
+    let mut stage = Stage::without_campaign();
+    stage.carry("anna", carrier(&["x"], None));
+    let loss = Loss { from_ms: START_MS, until_ms: START_MS, feature_level: 9, uncommitted_feed_rows: 0 };
+    stage.book.continue_after_loss(&loss);
+    assert_eq!(stage.campaign().ledger.free_micros(), MICROS_MAX);
+    assert!(stage.campaign().next_allowance > 1_000_000);
 }
 
 #[test]

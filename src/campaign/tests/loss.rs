@@ -3,9 +3,10 @@
 use andante_campaign::{
     book::{Book, EntryForm, KEPT_OPEN_MS, Loss},
     day::DAY_MS,
+    limits::OPEN_ALLOWANCES_OF_MANY_MAX,
     proto::{
-        Outcome, OutcomeStatus::*, Refusal, Restore, RestoreBegin, RestoreCampaigns, SetShardTime, Settle,
-        command::Kind, feed_command::Action, restore::Step,
+        Grant, GrantStatus, Holder, Outcome, OutcomeStatus::*, Refusal, Restore, RestoreBegin, RestoreCampaigns,
+        SetShardTime, Settle, Tick, command::Kind, feed_command::Action, restore::Step,
     },
     traffic::HOUR_MS,
 };
@@ -91,6 +92,34 @@ fn reserved_money_waits_a_day_for_its_plays_even_without_a_late_window() {
             (stage.campaign().ledger.free_micros(), stage.settle(vec![plays[3]])),
             (PRICE_MICROS, vec![ClosedUnknown])
         );
+    }
+}
+
+#[test]
+fn a_campaign_with_the_most_open_allowances_soon_has_room_for_new_ones() {
+    let grant = |stage: &mut Stage| {
+        let campaign = stage.campaign();
+        let grant = Grant {
+            campaign: campaign.key,
+            incarnation: campaign.incarnation,
+            number: campaign.next_allowance,
+            n: 1,
+            holder: Some(Holder { node_id: 1, boot_id: 1, cell_epoch: 1 }),
+            issue_until_ms: stage.now_ms + 60_000,
+            day: None,
+        };
+        let tick = Tick { now_ms: stage.now_ms, grants: vec![grant], allows_many_holders: true, ..Tick::default() };
+        stage.apply(Kind::Tick(tick)).grants[0].status()
+    };
+    for way in WAYS {
+        let mut stage = stage(1_000, 0);
+        (0..OPEN_ALLOWANCES_OF_MANY_MAX).for_each(|_| assert_eq!(grant(&mut stage), GrantStatus::Granted));
+        assert_eq!(grant(&mut stage), GrantStatus::TooManyOpen);
+        let copy = copy(&stage);
+        continue_with(&mut stage, copy, way);
+        stage.wait(6 * HOUR_MS);
+        assert_eq!(stage.campaign().open.len(), OPEN_ALLOWANCES_OF_MANY_MAX / 2, "{way:?}");
+        assert_eq!(grant(&mut stage), GrantStatus::Granted, "{way:?}");
     }
 }
 

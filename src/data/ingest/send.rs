@@ -160,8 +160,11 @@ impl Sender {
 
 /// Whether a token is so new that no cluster can have forgotten its key. `src/campaign/token.rs` has the layout.
 fn is_recent(token: &[u8], now_ms: u64) -> bool {
-    let issued_s = token.get(43..47).filter(|_| token.len() == 64).and_then(|bytes| bytes.try_into().ok());
-    issued_s.is_some_and(|bytes| u64::from(u32::from_be_bytes(bytes)) * 1_000 + RECENT_MS > now_ms)
+    if token.len() != 64 {
+        return false;
+    }
+    let issued_s = u32::from_be_bytes([token[43], token[44], token[45], token[46]]);
+    u64::from(issued_s) * 1_000 + RECENT_MS > now_ms
 }
 
 fn tally(event: &OutcomeEvent, result: &Reported, is_repeated: bool, now_ms: u64) -> Tally {

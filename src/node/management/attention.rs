@@ -218,12 +218,16 @@ impl Campaigns {
             trouble: None,
         };
         // The forecast of a stopped campaign would be wrong as soon as the block is lifted.
-        if let Some(offered) = offered.filter(|_| !delivery.is_stopped) {
+        if let Some(offered) = offered
+            && !delivery.is_stopped
+        {
             judgement.offered_per_ms = Some(scaled(offered, 1.0 / delivery.left_ms.max(1.0)));
             judgement.forecast_ms = now_ms;
         }
         let projected = delivery.project(judgement.offered_per_ms.map(|offered| scaled(offered, delivery.left_ms)));
-        if let Some((at_end, _)) = projected.filter(|_| !delivery.is_stopped) {
+        if let Some((at_end, _)) = projected
+            && !delivery.is_stopped
+        {
             let budget_micros = campaign.spec.budget_micros;
             let projected_micros = in_micros(campaign, &delivery, at_end.expected);
             let was_flagged = earlier.is_some_and(|earlier| earlier.trouble.is_some());

@@ -119,7 +119,10 @@ impl Campaigns {
             return Cause { sentences: "The main cause is its daily cap.".into(), remedy: advice::CAP_WAS_TOO_LOW };
         }
         let cell = shard.cell(campaign.key);
-        let mut hindrance = main_hindrance(campaign, shard, now_ms).filter(|_| has_run_enough(campaign, true, now_ms));
+        let mut hindrance = None;
+        if has_run_enough(campaign, true, now_ms) {
+            hindrance = main_hindrance(campaign, shard, now_ms);
+        }
         if hindrance.is_none() {
             // Too little time has passed to find the main cause, so the present obstacle stands in.
             hindrance = cell.as_ref().and_then(|cell| cell.status().diagnosis.first());
@@ -244,8 +247,11 @@ impl Diagnoses {
         let planned_micros = Settings::from(campaign).planned_micros(&shard.week(&spec.markets), stopped_ms);
         let plain = |condition, text: &str, advice| (condition, text.to_owned(), advice);
         let share = settled_micros as f64 / spec.budget_micros as f64;
-        let lost_time = lost_time(campaign, shard, Lag::AtEnd(share), stopped_ms).filter(|_| stopped_ms >= spec.end_ms);
-        let (condition, cause, advice) = if let Some(cause) = lost_time.filter(|_| is_short(planned_micros)) {
+        let lost_time = lost_time(campaign, shard, Lag::AtEnd(share), stopped_ms);
+        let (condition, cause, advice) = if let Some(cause) = lost_time
+            && stopped_ms >= spec.end_ms
+            && is_short(planned_micros)
+        {
             (Condition::Active, format!("The main cause was {cause}."), "")
         } else if is_short(planned_micros) {
             let blocked = why_blocked(spec, &campaign.bars, &self.blocked);
