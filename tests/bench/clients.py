@@ -22,7 +22,7 @@ from datetime import timedelta
 from functools import partial
 from pathlib import Path
 
-from soak import node
+from nodes import node
 
 from andante import Client
 

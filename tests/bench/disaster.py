@@ -24,7 +24,7 @@ from pathlib import Path
 
 from allocation import missed, show
 from large import run
-from soak import START_PATIENCE_S, cpu_s, node
+from nodes import START_PATIENCE_S, cpu_s, node
 
 SHARDS = 16
 CAMPAIGNS = 100_000

@@ -29,10 +29,8 @@ from pathlib import Path
 
 import numpy as np
 from allocation import PRICE, missed, set_limit, show
-from nodes import cluster
-from register import write_tracks
+from nodes import cluster, cpu_s, memory, node, write_tracks
 from scale import read_metrics
-from soak import cpu_s, node
 
 from andante import Client, last_report
 
@@ -50,11 +48,6 @@ def run(program: Path, address: str, *words: str) -> bytes:
     if done.returncode:
         sys.exit(f"`{' '.join(words)}` failed: {done.stdout[-2_000:].decode()}")
     return done.stdout
-
-
-def memory(pid: int, field: str) -> int:
-    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-    return int(status[field].split()[0]) << 10
 
 
 @contextmanager
@@ -93,7 +86,7 @@ def load(program: Path, part: str, count: int) -> dict[str, float]:
     with tempfile.TemporaryDirectory() as folder, node(program, Path(folder, "data"), 16, {}) as (pid, address):
         file = Path(folder, "tracks.csv")
         if part == "register":
-            write_tracks(file, count)
+            write_tracks(file, [f"label-{number * 10 // count}" for number in range(count)], random.Random(1))
             command = ["track", "import", str(file)]
         else:
             rows = (f"track-{number:016},Artist {number // TRACKS_PER_ARTIST}\n" for number in range(count))

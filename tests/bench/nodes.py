@@ -1,8 +1,10 @@
-"""Runs live nodes for the benchmarks."""
+"""Runs live nodes for the benchmarks, measures them, and writes their track registers."""
 
 from __future__ import annotations
 
 import os
+import random
+import socket
 import subprocess
 import sys
 import tempfile
@@ -18,6 +20,13 @@ SCORE_DEADLINE_S = 2.0
 # Every report is a replicated write. Larger batches keep the load on the nodes low.
 BATCHES = BatcherConfig(max_age_s=0.5)
 START_PATIENCE_S = 120
+SHORT_LIFETIMES = {
+    "retry_window_ms": 5_000,
+    "close_grace_ms": 0,
+    "allowance_life_max_ms": 10_000,
+    "snapshot_every_entries": 200,
+}
+WORDS = ["midnight", "sun", "river", "älskar", "blue", "electric", "corazón", "home", "winter", "dancing", "light"]
 
 
 @contextmanager
@@ -87,3 +96,49 @@ def cluster(
             next(_ for _ in wait("the shards did not spread") if ask(*rebalance))
         join(range(holding, count), "--serve-only")
         yield addresses
+
+
+@contextmanager
+def node(
+    program: Path, data: Path, shards: int = 4, settings: dict[str, int] = SHORT_LIFETIMES, port: int = 0
+) -> Iterator[tuple[int, str]]:
+    """Runs a node, and yields its process id and its address. Without a first port, it takes any three."""
+    with ExitStack() as ports:
+        sockets = [ports.enter_context(socket.create_server(("127.0.0.1", port and port + at))) for at in range(3)]
+        addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
+    command = [str(program), "node", f"--data-dir={data}", f"--shards={shards}", "--log-filter=error"]
+    command += [f"--{kind}={address}" for kind, address in zip(["grpc", "http", "peer"], addresses, strict=True)]
+    command += [f"--set=settings.{name}={value}" for name, value in settings.items()]
+    # Huge pages would hide the growth of a small node.
+    with subprocess.Popen(command, env={**os.environ, "MIMALLOC_ALLOW_THP": "0"}, stdout=subprocess.DEVNULL) as process:
+        try:
+            until = time.monotonic() + START_PATIENCE_S
+            while subprocess.run([program, "campaign", "list", "--addr", addresses[0]], capture_output=True).returncode:
+                if process.poll() is not None or time.monotonic() > until:
+                    sys.exit("the node did not start")
+                time.sleep(0.2)
+            yield process.pid, addresses[0]
+        finally:
+            process.kill()
+
+
+def cpu_s(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def memory(pid: int, field: str) -> int:
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    return int(status[field].split()[0]) << 10
+
+
+def write_tracks(path: Path, owners: Sequence[str], chance: random.Random) -> list[str]:
+    """Writes a register with one track for each entry of `owners`, and returns the ids, which have 22 characters."""
+    ids = [f"{chance.getrandbits(88):022x}" for _ in owners]
+    with path.open("w", encoding="utf-8") as file:
+        file.write("track_id,title,artist,isrc,owner,eligible\n")
+        for number, (track, owner) in enumerate(zip(ids, owners, strict=True)):
+            title = " ".join(chance.choices(WORDS, k=3))
+            isrc = f"SEA{number // 10**7:02}{number % 10**7:07}"
+            file.write(f"{track},{title},The Artist {number // 20},{isrc},{owner},yes\n")
+    return ids

@@ -23,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from soak import node
+from nodes import node
 
 from andante import Client, OutcomeBatcher, last_report, not_used, status_name
 

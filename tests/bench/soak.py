@@ -13,18 +13,16 @@ It needs Linux. Install the client with `pip install ./src/client/python`, then 
 from __future__ import annotations
 
 import argparse
-import os
 import signal
-import socket
-import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
+
+from nodes import cpu_s, memory, node
 
 from andante import Client, RefusedError, TransientError
 from andante.v1.outcome_pb2 import OUTCOME_KIND_STREAM, OUTCOME_STATUS_BILLED, OutcomeEvent
@@ -33,37 +31,8 @@ TRACKS = [f"track-{number}" for number in range(300)]
 PLAYS_PER_REQUEST = 50
 # By default, promotion may displace a quarter of a slate.
 ORGANIC = {f"organic-{number}": 1.0 for number in range(5 * PLAYS_PER_REQUEST)}
-SETTINGS = {
-    "retry_window_ms": 5_000,
-    "close_grace_ms": 0,
-    "allowance_life_max_ms": 10_000,
-    "snapshot_every_entries": 200,
-}
 GROWTH_MAX = 0.1
 PARTS = 8
-START_PATIENCE_S = 120
-
-
-@contextmanager
-def node(program: Path, data: Path, shards: int = 4, settings: dict[str, int] = SETTINGS) -> Iterator[tuple[int, str]]:
-    """Runs a node, and yields its process id and its address."""
-    with ExitStack() as ports:
-        sockets = [ports.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(3)]
-        addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
-    command = [str(program), "node", f"--data-dir={data}", f"--shards={shards}", "--log-filter=error"]
-    command += [f"--{kind}={address}" for kind, address in zip(["grpc", "http", "peer"], addresses, strict=True)]
-    command += [f"--set=settings.{name}={value}" for name, value in settings.items()]
-    # Huge pages would hide the growth of a small node.
-    with subprocess.Popen(command, env={**os.environ, "MIMALLOC_ALLOW_THP": "0"}, stdout=subprocess.DEVNULL) as process:
-        try:
-            until = time.monotonic() + START_PATIENCE_S
-            while subprocess.run([program, "campaign", "list", "--addr", addresses[0]], capture_output=True).returncode:
-                if process.poll() is not None or time.monotonic() > until:
-                    sys.exit("the node did not start")
-                time.sleep(0.2)
-            yield process.pid, addresses[0]
-        finally:
-            process.kill()
 
 
 def sizes(pid: int, data: Path) -> dict[str, int]:
@@ -76,21 +45,14 @@ def sizes(pid: int, data: Path) -> dict[str, int]:
                 total += file.stat().st_size
         return total
 
-    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
     state, snapshots = bytes_in("state"), bytes_in("snapshots")
-    memory = int(status["RssAnon"].split()[0]) << 10
     return {
-        "memory": memory,
+        "memory": memory(pid, "RssAnon"),
         "state": state,
         "snapshots": snapshots,
         "stored": state + snapshots,
         "log": bytes_in("log"),
     }
-
-
-def cpu_s(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def play(client: Client, number: int) -> int:
