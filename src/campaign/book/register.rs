@@ -4,6 +4,7 @@
 //! in their order. It is text with one line for each track, whose fields are separated by tabs.
 
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound::{Excluded, Included, Unbounded},
     sync::Arc,
@@ -235,8 +236,8 @@ impl Book {
     /// The track with this id.
     pub fn track(&self, id: &str) -> Option<TrackRef<'_>> {
         let (_, number) = self.register.page_of(id)?;
-        let is_it = |line: &&str| line.strip_prefix(id).is_some_and(|rest| rest.starts_with('\t'));
-        lines(self.register_page(number)).find(is_it).map(TrackRef::read).filter(|track| track.id == id)
+        let line = line_of(self.register_page(number), id)?;
+        Some(TrackRef::read(text(line)))
     }
 
     /// The tracks with this ISRC, in no particular order.
@@ -405,6 +406,23 @@ fn text(page: &[u8]) -> &str {
 
 fn lines(page: &[u8]) -> impl Iterator<Item = &str> {
     text(page).split_terminator('\n')
+}
+
+/// Finds the line of a track by bisecting the bytes of its page, so that it reads only a few of the other lines.
+fn line_of<'a>(page: &'a [u8], id: &str) -> Option<&'a [u8]> {
+    let is_end = |byte: &u8| *byte == b'\n';
+    let mut rest = page;
+    while !rest.is_empty() {
+        let start = rest[..rest.len() / 2].iter().rposition(is_end).map_or(0, |end| end + 1);
+        let line = rest[start..].split(is_end).next()?;
+        let found = line.split(|byte| *byte == b'\t').next()?;
+        match found.cmp(id.as_bytes()) {
+            Ordering::Less => rest = rest.get(start + line.len() + 1..)?,
+            Ordering::Greater => rest = &rest[..start],
+            Ordering::Equal => return Some(line),
+        }
+    }
+    None
 }
 
 /// The id with which a line or a page begins.
