@@ -188,22 +188,14 @@ impl Selection {
         used.map(|carrier| carrier.artist.as_str()).filter(|artist| !artist.is_empty()).collect()
     }
 
-    /// The carrier of each track in each month.
-    pub async fn homes(&self) -> BTreeMap<&str, [Option<&Carrier>; 2]> {
-        self.homes_as(|_, carrier| carrier).await
-    }
-
-    /// The same with something else for each carrier, which is made from its position and from itself.
-    pub async fn homes_as<'a, T: Copy>(
-        &'a self,
-        home: fn(usize, &'a Carrier) -> T,
-    ) -> BTreeMap<&'a str, [Option<T>; 2]> {
-        let mut homes: BTreeMap<&str, [Option<T>; 2]> = BTreeMap::new();
+    /// The position of the carrier in each month, for each track that `is_wanted`.
+    pub async fn homes(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<&str, [Option<usize>; 2]> {
+        let mut homes: BTreeMap<&str, [Option<usize>; 2]> = BTreeMap::new();
         for (at, carrier) in self.carriers.iter().enumerate() {
             for month in [THIS_MONTH, NEXT_MONTH] {
                 checkpoint().await;
-                for track in &carrier.months[month].tracks {
-                    homes.entry(track).or_default()[month].get_or_insert(home(at, carrier));
+                for track in carrier.months[month].tracks.iter().filter(|track| is_wanted(track)) {
+                    homes.entry(track).or_default()[month].get_or_insert(at);
                 }
             }
         }
@@ -212,10 +204,10 @@ impl Selection {
 
     /// The change that keeps the tracks of paused carriers from leaving for other carriers with the next month.
     pub async fn change_after_pause(&self) -> Change {
-        let leaves = |[this, next]: &[Option<&Carrier>; 2]| {
-            this.zip(*next).is_some_and(|(this, next)| this.is_paused && !next.is_paused)
+        let leaves = |[this, next]: [Option<usize>; 2]| {
+            this.zip(next).is_some_and(|(this, next)| self.carriers[this].is_paused && !self.carriers[next].is_paused)
         };
-        let leaving = self.homes().await.into_iter().filter(|(_, homes)| leaves(homes));
+        let leaving = self.homes(|_| true).await.into_iter().filter(|(_, homes)| leaves(*homes));
         let tracks = leaving.map(|(track, _)| (track.to_owned(), String::new())).collect();
         Change { action: v1::SelectionAction::Add, from_next_month: true, tracks, ..Change::default() }
     }

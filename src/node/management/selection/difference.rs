@@ -1,5 +1,7 @@
 //! Compares two selections.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use andante_api::v1::{MonthDifference, SelectionDifference, TrackChange, TrackDifference};
 use andante_base::work::checkpoint;
 
@@ -10,15 +12,17 @@ const LISTED_MAX: usize = 5_000;
 
 /// What changes between two selections. The result has no summaries yet.
 pub async fn difference(before: &Selection, after: &Selection) -> SelectionDifference {
-    let old = before.homes().await;
-    let new = after.homes().await;
+    let touched = touched_tracks(before, after).await;
+    let old = before.homes(|track| touched.contains(track)).await;
+    let new = after.homes(|track| touched.contains(track)).await;
     let mut months = [MonthDifference::default(); 2];
     let mut changed_count = 0;
     let mut removed = Vec::new();
     let mut others = Vec::new();
     for track in old.keys().chain(new.keys().filter(|track| !old.contains_key(*track))) {
         checkpoint().await;
-        let [old, new] = [&old, &new].map(|homes| homes.get(track).copied().unwrap_or_default());
+        let old = old.get(track).copied().unwrap_or_default().map(|home| home.map(|at| &before.carriers[at]));
+        let new = new.get(track).copied().unwrap_or_default().map(|home| home.map(|at| &after.carriers[at]));
         let changes = [THIS_MONTH, NEXT_MONTH].map(|month| change(old[month], new[month]));
         if changes == [TrackChange::Unspecified; 2] {
             continue;
@@ -52,6 +56,28 @@ pub async fn difference(before: &Selection, after: &Selection) -> SelectionDiffe
             && before.has_mixed_targets() == after.has_mixed_targets(),
         ..SelectionDifference::default()
     }
+}
+
+/// The tracks of the carriers that differ. No other track can have changed.
+pub(super) async fn touched_tracks<'a>(before: &'a Selection, after: &'a Selection) -> BTreeSet<&'a str> {
+    let mut unmatched: BTreeMap<&str, &Carrier> = before.carriers.iter().map(|old| (&*old.name, old)).collect();
+    let mut differing = Vec::new();
+    for new in &after.carriers {
+        checkpoint().await;
+        let is_same = |old: &&Carrier| old.artist == new.artist && old.months == new.months;
+        if unmatched.get(&*new.name).is_some_and(is_same) {
+            unmatched.remove(&*new.name);
+        } else {
+            differing.push(new);
+        }
+    }
+    differing.extend(unmatched.into_values());
+    let mut touched = BTreeSet::new();
+    for carrier in differing {
+        checkpoint().await;
+        touched.extend(carrier.months.iter().flat_map(|month| &month.tracks).map(String::as_str));
+    }
+    touched
 }
 
 fn change(before: Option<&Carrier>, after: Option<&Carrier>) -> TrackChange {

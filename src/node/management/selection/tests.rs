@@ -165,8 +165,8 @@ fn a_paused_track_stays_paused_under_another_artist_after_a_withdrawal_and_a_yea
     let add_again = |desk: &mut Desk| {
         desk.make(&change(Add, [(1, 2)]), usize::MAX);
         let selection = desk.read();
-        let homes = block_on(selection.homes())["t-1"];
-        homes.map(|home| home.map(|carrier| (carrier.is_paused, carrier.artist.clone())))
+        let homes = block_on(selection.homes(|_| true))["t-1"];
+        homes.map(|home| home.map(|at| (selection.carriers[at].is_paused, selection.carriers[at].artist.clone())))
     };
     let in_both_months = |is_paused: bool, artist: &str| [(); 2].map(|()| Some((is_paused, artist.to_owned())));
     set_state(&mut desk, State::Paused);
@@ -238,4 +238,14 @@ async fn a_selection_is_not_older_than_its_latest_change_unless_that_is_far_ahea
         let selection = Selection::new("northlight", views, 0, month_ms - 170).await;
         assert_eq!((selection.at_ms, selection.next_month_ms), (at_ms, next_month_ms(at_ms)));
     }
+}
+
+#[test]
+fn the_difference_of_one_track_indexes_only_its_carrier() {
+    let mut desk = Desk::new(100);
+    desk.make(&change(Add, (0..100).map(|track| (track, track / 2))), usize::MAX);
+    let before = desk.read();
+    let after = desk.make(&change(Add, [(100, 0)]), usize::MAX).after;
+    assert_eq!(block_on(difference::touched_tracks(&before, &after)), BTreeSet::from(["t-0", "t-1", "t-100"]));
+    assert_eq!(block_on(difference(&before, &after)).changed_count, 1);
 }

@@ -256,7 +256,7 @@ async fn warnings(management: &Management, resolved: &Resolved, before: &Selecti
     let mut warnings = resolved.warnings.clone();
     let change = &resolved.change;
     if change.action == SelectionAction::Remove {
-        let homes = before.homes().await;
+        let homes = before.homes(|track| change.tracks.contains_key(track)).await;
         let mut unknown = Vec::new();
         for (name, ids) in &resolved.removed {
             checkpoint().await;

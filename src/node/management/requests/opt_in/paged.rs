@@ -44,7 +44,7 @@ impl Listing {
     pub(super) async fn tracks_after(&self, after: Bound<&str>) -> &[Home] {
         let sort = async || {
             let mut tracks = Vec::new();
-            for (track, homes) in self.selection.homes_as(|at, _| at).await {
+            for (track, homes) in self.selection.homes(|_| true).await {
                 checkpoint().await;
                 tracks.push((track.to_owned(), homes));
             }

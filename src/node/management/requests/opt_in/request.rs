@@ -154,9 +154,9 @@ impl Resolver<'_> {
         let mut padded = BTreeMap::new();
         if names.iter().any(|name| name.bytes().all(|byte| byte.is_ascii_digit())) {
             let selection = management.carriers.selection(owner, management.agreed_ms(), *deadline).await?;
-            for id in selection.homes().await.into_keys() {
+            for id in selection.homes(|id| id.starts_with('0')).await.into_keys() {
                 checkpoint().await;
-                padded.extend(id.starts_with('0').then(|| (id.trim_start_matches('0').to_owned(), id.to_owned())));
+                padded.insert(id.trim_start_matches('0').to_owned(), id.to_owned());
             }
         }
         for name in names.iter().filter(|name| name.starts_with('0')) {
