@@ -48,7 +48,7 @@ async fn bars_follow_the_register_and_the_terms_through_a_race_and_the_loss_of_a
     };
     put(&client, (0..3_000).rev().map(filler).chain([track("track-a", &owner), track("track-b", "rival")]).collect())
         .await;
-    let all = node.management().register.tracks_of(&owner, 5_000, trio.deadline()).await.expect("lists");
+    let all = node.management().register.tracks_of(&owner, None, 5_000, trio.deadline()).await.expect("lists");
     assert!(all.len() == 3_001 && all.is_sorted_by(|one, other| one.id < other.id));
     let filter = TrackFilter { search: "F2999".into(), ..TrackFilter::default() };
     let page = node.management().register.list_tracks(&filter, "", 10, trio.deadline()).await.expect("lists");

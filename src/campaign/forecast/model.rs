@@ -42,6 +42,10 @@ const BINDING_SHARE: f64 = 0.95;
 const RESPONSE_ERROR: f64 = 0.02;
 /// A surface is sold out when the booked campaigns use this part of its limits. The rest is not worth a booking.
 const SOLD_OUT_LOAD: f64 = 0.97;
+/// A suggested track that is played in more than this share of the requests could meet the limits on listener cost by
+/// itself. The most played of them therefore get a market of their own.
+const HIT_SHARE: f64 = 0.005;
+const HITS_MAX: usize = 10;
 
 /// An expected amount with its 80 % interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -183,6 +187,9 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
     for number in 0..market.asked {
         answer.predictions.push(predict_one(&solver, &with, number, has_traffic));
     }
+    if market.question == Question::Suggestion {
+        predict_hits(evidence, &solver, &mut answer.predictions[0].tracks);
+    }
     // A campaign that has the market to itself, and takes all that it can, already shows the most that it can be promised.
     let is_paced = |(campaign, standing): (&Campaign, &Standing)| campaign.goal_plays < standing.plays;
     let is_unhindered =
@@ -210,6 +217,18 @@ pub fn predict(evidence: &Evidence, market: &Market) -> Answer {
         answer.bystander_loss = bystander_loss(&solver, &without, &with).min(gained);
     }
     answer
+}
+
+/// Corrects the plays of the suggested tracks that would move the ceilings. No other track changes the market.
+fn predict_hits(evidence: &Evidence, solver: &Solver, tracks: &mut [TrackPrediction]) {
+    let plays_min = HIT_SHARE * solver.history.requests(&solver.supplies[0].period);
+    let mut hits: Vec<usize> = (0..tracks.len()).filter(|at| tracks[*at].plays > plays_min).collect();
+    hits.sort_by(|one, other| tracks[*other].plays.total_cmp(&tracks[*one].plays));
+    for at in hits.into_iter().take(HITS_MAX) {
+        let mut alone = Market { question: Question::Outlook, ..solver.market.clone() };
+        alone.campaigns[0].bidder.tracks = vec![solver.market.campaigns[0].bidder.tracks[at]];
+        tracks[at].plays = predict(evidence, &alone).predictions[0].tracks[0].plays;
+    }
 }
 
 /// Sets the goals that stay sold. Such a goal is what a campaign gets under the ceilings of full surfaces, as far as the
@@ -265,6 +284,8 @@ struct Sums {
     all: f64,
     within_cap: f64,
     under_ceilings: f64,
+    /// The placements at the campaign's boost, before its frequency cap.
+    placements: f64,
     /// The plays that the owner's opt-in gives for free.
     opted_in: f64,
     /// The samples behind the plays under the ceilings, and behind all candidates.
@@ -322,6 +343,7 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
         sums.yield_variance += reached * billed * yielded.variance;
         sums.like += if tracks[one.track].is_like { reached * billed } else { 0.0 };
         let won = solution.reaches[one.source].of(&one.bands, highest.min(standing.boost));
+        sums.placements += f64::from(won) * yielded.claimed;
         tracks[one.track].plays += f64::from(won) * billed;
         tracks[one.track].organic_plays += f64::from(one.organic) * yielded.billable;
     }
@@ -329,6 +351,12 @@ fn predict_one(solver: &Solver, solution: &Solution, number: usize, has_traffic:
     let concentration: f64 = tracks.iter().map(|track| (track.plays / all_tracks).powi(2)).sum();
     let expected = standing.plays.min(campaign.goal_plays).min(campaign.capped_plays);
     tracks.iter_mut().for_each(|track| track.plays = track.plays / all_tracks * expected);
+    if solver.market.question == Question::Suggestion {
+        let requests = solver.history.requests(&supply.period);
+        for track in tracks.iter_mut().filter(|track| track.is_known) {
+            track.plays *= solver.within_frequency(campaign, track.plays * sums.placements / all_tracks, requests);
+        }
+    }
 
     let guarded = above_floor * standing.within_frequency;
     let left_by_others = ratio(standing.plays, sums.under_ceilings * guarded);

@@ -479,7 +479,8 @@ impl<'a> Solver<'a> {
             placements += f64::from(won * placed);
         }
         let mut within_frequency = 1.0f64;
-        if campaign.frequency.cap > 0 && placements > 0.0 {
+        // Each suggested track would have a campaign and a cap of its own, which its prediction applies.
+        if self.market.question != Question::Suggestion {
             within_frequency = self.within_frequency(campaign, placements, self.history.requests(&supply.period));
             curve.iter_mut().for_each(|plays| *plays *= within_frequency as f32);
         }
@@ -487,7 +488,10 @@ impl<'a> Solver<'a> {
     }
 
     /// The share that a campaign's frequency cap leaves of the `placements` in the `requests` of the rest of its flight.
-    fn within_frequency(&self, campaign: &Campaign, placements: f64, requests: f64) -> f64 {
+    pub(super) fn within_frequency(&self, campaign: &Campaign, placements: f64, requests: f64) -> f64 {
+        if campaign.frequency.cap == 0 || placements <= 0.0 {
+            return 1.0;
+        }
         let rest_ms = campaign.bidder.end_ms.saturating_sub(campaign.bidder.start_ms).max(1);
         let allowed_in = |length_ms: u64| {
             let scale = length_ms as f64 / rest_ms as f64;

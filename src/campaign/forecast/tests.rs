@@ -700,3 +700,24 @@ fn a_suggestion_leaves_a_cheaper_rival_what_it_has_booked() {
     let answer = predict(&evidence, &Market { asked: 1, ..world.market(vec![dear, rival]) });
     assert_near(answer.predictions[0].deliverable_plays, 0.6 * alone.deliverable_plays, 0.1);
 }
+
+#[test]
+fn a_suggested_track_gets_what_a_campaign_with_only_that_track_would_get() {
+    let mut world = World::new(20, 0.0);
+    world.listeners = 50;
+    world.count(4_000, SLATE);
+    let evidence = world.evidence();
+    let plays_of_first = |tracks: usize, question: Question, cap: u32, cost_limit: f64| {
+        let frequency = FrequencyLimit { cap, window_ms: DAY_MS };
+        let campaign = Campaign { frequency, ..world.campaign(0..tracks, 40_000) };
+        let cost_limits = BTreeMap::from([(surface_hash("radio"), Limits::of_cost(cost_limit))]);
+        let market = Market { question, cost_limits, ..world.market(vec![campaign]) };
+        predict(&evidence, &market).predictions[0].tracks[0].plays
+    };
+    let unlimited = plays_of_first(100, Question::Suggestion, 0, 1.0);
+    for (cap, cost_limit) in [(1, 1.0), (0, 0.000_05)] {
+        let suggested = plays_of_first(100, Question::Suggestion, cap, cost_limit);
+        assert_near(suggested, plays_of_first(1, Question::Booking, cap, cost_limit), 0.1);
+        assert!(suggested < 0.7 * unlimited, "{suggested} of {unlimited} under {cap} and {cost_limit}");
+    }
+}

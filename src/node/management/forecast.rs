@@ -10,7 +10,6 @@ use andante_base::{blocked::Blocked, owners, settings::SettingsInForce, work::ch
 use andante_campaign::{
     forecast::{Answer, Bidder, Bystander, Campaign, Evidence, Market, Outlook, Question, market_code, predict},
     goal::GoalKind,
-    limits::TRACKS_MAX,
     pacing::uses_of_credit,
     proto::{self, CountedRows, Spec, State},
     request::admits,
@@ -126,7 +125,8 @@ impl Campaigns {
         let mut promotion = Promotion::default();
         for entry in entries {
             let settings = &*entry.cell.view().settings;
-            if settings.active && settings.end_ms > now_ms && owners::normal(&settings.owner) == owners::normal(owner) {
+            let is_own = *settings.owner == *owner || owners::normal(&settings.owner) == owners::normal(owner);
+            if settings.active && settings.end_ms > now_ms && is_own {
                 promotion.is_opted_in |= settings.goal == GoalKind::OptIn;
                 promotion.is_booked |= settings.goal != GoalKind::OptIn;
             }
@@ -152,9 +152,8 @@ impl Forecasts {
     pub(super) async fn outlooks(&self, campaigns: &[Arc<proto::Campaign>], deadline: Instant) -> Vec<Option<Outlook>> {
         let mut asked = Vec::new();
         for campaign in campaigns {
-            checkpoint().await;
             // The projection applies the daily cap itself, because it knows the campaign's days.
-            asked.push(Campaign { capped_plays: f64::INFINITY, ..self.as_booked(campaign) });
+            asked.push(Campaign { capped_plays: f64::INFINITY, ..self.as_booked(campaign).await });
         }
         let owners: BTreeSet<String> =
             campaigns.iter().flat_map(|one| &one.spec).map(|spec| spec.owner.clone()).collect();
@@ -170,7 +169,12 @@ impl Forecasts {
 
     /// A campaign with these settings, which replace those of `booked` if it exists. It may promote the tracks that are
     /// neither blocked nor `excluded`.
-    pub fn planned(&self, spec: &Spec, booked: Option<&proto::Campaign>, excluded: &BTreeSet<String>) -> Campaign {
+    pub async fn planned(
+        &self,
+        spec: &Spec,
+        booked: Option<&proto::Campaign>,
+        excluded: &BTreeSet<String>,
+    ) -> Campaign {
         let blocked = &self.blocked;
         let now_ms = self.topology.clock.agreed_ms();
         let for_all = blocked.hashes();
@@ -185,8 +189,9 @@ impl Forecasts {
         };
         let ledger = booked.map(|booked| (booked.settled_micros, booked.counters.unwrap_or_default()));
         let mut campaign = Campaign::new(spec, ledger.unwrap_or_default(), allowed, self.week(&spec.markets), now_ms);
-        if !campaign.bidder.is_opt_in && spec.tracks.len() <= TRACKS_MAX {
+        if !campaign.bidder.is_opt_in {
             for &track in &campaign.bidder.tracks {
+                checkpoint().await;
                 if self.campaigns.promotion_of(&spec.owner, track).is_opted_in {
                     campaign.opted_in.push(track);
                 }
@@ -205,9 +210,10 @@ impl Forecasts {
         campaign
     }
 
-    fn as_booked(&self, campaign: &proto::Campaign) -> Campaign {
+    async fn as_booked(&self, campaign: &proto::Campaign) -> Campaign {
+        checkpoint().await;
         let barred = campaign.bars.iter().map(|bar| bar.track.clone()).collect();
-        self.planned(campaign.spec.as_ref().unwrap_or(&Spec::default()), Some(campaign), &barred)
+        self.planned(campaign.spec.as_ref().unwrap_or(&Spec::default()), Some(campaign), &barred).await
     }
 
     fn week(&self, markets: &[String]) -> Arc<Shape> {
@@ -229,13 +235,14 @@ impl Forecasts {
         let mut campaigns = asked;
         let (mut bystanders, names) = self.competitors(&evidence, &campaigns, booked, question).await;
         let mut rivals = if question == Question::Booking { booked.to_vec() } else { Vec::new() };
-        campaigns.extend(rivals.iter().map(|old| Campaign { is_replaced: true, ..self.as_booked(old) }));
+        for old in &rivals {
+            campaigns.push(Campaign { is_replaced: true, ..self.as_booked(old).await });
+        }
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let found =
             Box::pin(self.campaigns.find_all(&names, part_of(deadline).min(Instant::now() + RIVALS_WAIT))).await;
         for view in found.into_iter().filter_map(|named| named.ok()?.campaign) {
-            checkpoint().await;
-            let mut rival = self.as_booked(&view.campaign);
+            let mut rival = self.as_booked(&view.campaign).await;
             if !view.campaign.spec.as_ref().is_some_and(|spec| admits(owners, &spec.owner)) {
                 rival.goal_plays = rival.goal_plays.log2().round().exp2();
                 rival.capped_plays = rival.capped_plays.log2().round().exp2();

@@ -160,19 +160,26 @@ impl Register {
         tracks.map(|track| (track.id.clone(), track.clone())).collect()
     }
 
-    /// The first `limit` tracks of an owner in the order of their ids, whether or not they are eligible.
+    /// The first `limit` tracks of an owner in the order of their ids. `eligible` is as in a [`TrackFilter`].
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn tracks_of(&self, owner: &str, limit: usize, deadline: Instant) -> Result<Vec<Track>, ReadError> {
-        let filter = TrackFilter { owners: vec![owner.to_owned()], ..TrackFilter::default() };
+    pub async fn tracks_of(
+        &self,
+        owner: &str,
+        eligible: Option<bool>,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<Vec<Track>, ReadError> {
+        let filter = TrackFilter { owners: vec![owner.to_owned()], eligible, ..TrackFilter::default() };
         let mut tracks = Vec::new();
         let mut next = Some(String::new());
         while let Some(after) = next.filter(|_| tracks.len() < limit) {
             if Instant::now() >= deadline {
                 return Err(unavailable("the track register could not be read in time".into()));
             }
-            let page = self.list_tracks(&filter, &after, limit - tracks.len(), deadline).await?;
+            let count = (limit - tracks.len()).min(8 * READ_MAX);
+            let page = Box::pin(self.list_tracks(&filter, &after, count, deadline)).await?;
             tracks.extend(page.tracks);
             next = page.next;
         }

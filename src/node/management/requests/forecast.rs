@@ -97,7 +97,7 @@ impl Rights<'_> {
                 excluded.insert(id.clone());
             }
         }
-        let mut campaign = self.asker.management.forecasts.planned(spec, booked, &excluded);
+        let mut campaign = self.asker.management.forecasts.planned(spec, booked, &excluded).await;
         // The limit would otherwise tell how popular these tracks are.
         campaign.excluded.retain(|track| !hidden.contains(track));
         for track in campaign.bidder.tracks.iter_mut().filter(|track| hidden.contains(track)) {

@@ -7,16 +7,13 @@ use andante_base::{owners, work::checkpoint};
 use andante_campaign::{
     day::DAY_MS,
     forecast::{Limit, Question},
-    limits::{BILLABLE_SHARE_DEFAULT, BOOST_CAP_DEFAULT, FLIGHT_MAX_MS, MARKETS_MAX, MICROS_MAX, SURFACES_MAX},
-    proto::{Caller, Spec},
+    limits::{FLIGHT_MAX_MS, MARKETS_MAX, SURFACES_MAX},
+    proto::{Caller, Spec, Track},
     spec::{wrong_market, wrong_surface, wrong_track},
     token::track_key,
 };
 use andante_macros::boxed;
-use andante_rules::{
-    register::{Lookup, READ_MAX, TrackFilter},
-    validate::Violations,
-};
+use andante_rules::{register::Lookup, validate::Violations};
 use tokio::time::Instant;
 
 use super::{Asker, TRACKS_MAX, reply};
@@ -32,8 +29,6 @@ const ARTISTS_MAX: usize = 1_000;
 const CHOICES_MAX: usize = 10_000;
 /// The suggestions of a reply by default, and at most.
 const SUGGESTIONS: (usize, usize) = (20, 1_000);
-/// Suggestions compare tracks at this boost. It favours those that listeners almost get anyway.
-const SUGGESTED_BOOST: f64 = 0.25;
 /// The campaigns of one page while an owner's tracks are collected.
 const PAGE_CAMPAIGNS: usize = 1_000;
 
@@ -58,26 +53,28 @@ pub async fn opt_in(
     if artists.len() > ARTISTS_MAX {
         return Err(ApiError::invalid("opt_in.artists", format!("must have at most {ARTISTS_MAX} entries")));
     }
-    if uses_register {
-        let found = registered(asker, &spec.owner, if all_tracks { &[] } else { &artists[..] }).await?;
-        if found.is_empty() {
-            let field = if all_tracks { "opt_in.all_tracks" } else { "opt_in.artists" };
-            return Err(ApiError::invalid(field, format!("the track register has no such track of {:?}", spec.owner)));
-        }
-        names.extend(found);
+    let mut known = Vec::new();
+    if all_tracks {
+        known = registered(asker, &spec.owner, TRACKS_MAX + 1).await?;
     }
-    if names.is_empty() {
+    let named = names.len();
+    if uses_register && !all_tracks {
+        names.extend(of_artists(asker, &spec.owner, &artists).await?);
+    }
+    if uses_register && known.is_empty() && names.len() == named {
+        let field = if all_tracks { "opt_in.all_tracks" } else { "opt_in.artists" };
+        return Err(ApiError::invalid(field, format!("the track register has no such track of {:?}", spec.owner)));
+    }
+    if names.is_empty() && known.is_empty() {
         return Err(ApiError::invalid("track_ids", "must not be empty"));
     }
-    let Spec { owner, markets, surfaces, start_ms, end_ms, .. } = spec;
-    let terms = carrier_terms(management, &owner);
-    let mut spec = Spec { owner, markets, surfaces, start_ms, end_ms, ..terms }.into_opt_in();
+    let mut spec = spec.into_opt_in();
     // Each artist has a frequency cap of its own. One cap for a whole catalogue would leave far too few plays.
     if !is_one_artist {
         spec.frequency_cap = 0;
     }
     let like = ("opt_in.like_track_id", like_track_id.as_str());
-    let (lookup, forecast) = Box::pin(forecast(asker, Question::Outlook, &mut spec, &names, like)).await?;
+    let (lookup, forecast) = Box::pin(forecast(asker, Question::Outlook, &mut spec, &names, known, like)).await?;
     let campaign = &forecast.asked[0];
     let prediction = &forecast.answer.predictions[0];
     let tracks = reply::Tracks::of(asker, &spec, campaign, prediction).await;
@@ -131,16 +128,17 @@ pub async fn suggest(
     check_tracks(&asked.track_ids).await?;
     let targets = (asked.markets.clone(), asked.surfaces.clone());
     let mut spec = settings(asker, "", (&asked.owner, asked.track_ids.is_empty()), targets, asked.period_ms)?;
-    spec.boost_cap = SUGGESTED_BOOST;
     let mut names = asked.track_ids.clone();
+    let mut known = Vec::new();
     if names.is_empty() {
-        names = registered(asker, &spec.owner, &[]).await?;
+        known = registered(asker, &spec.owner, TRACKS_MAX).await?;
     }
-    if names.is_empty() {
+    if names.is_empty() && known.is_empty() {
         names = Box::pin(promoted(asker, &spec.owner)).await?;
+        names.truncate(TRACKS_MAX);
     }
-    names.truncate(TRACKS_MAX);
-    let (lookup, forecast) = Box::pin(forecast(asker, Question::Suggestion, &mut spec, &names, ("", ""))).await?;
+    let (lookup, forecast) =
+        Box::pin(forecast(asker, Question::Suggestion, &mut spec, &names, known, ("", ""))).await?;
     let campaign = &forecast.asked[0];
     let prediction = &forecast.answer.predictions[0];
     let is_promoted = |id: &str| {
@@ -159,16 +157,12 @@ pub async fn suggest(
     let mut best = tracks.best(&lookup, if asked.max_tracks == 0 { SUGGESTIONS.0 } else { asked.max_tracks as usize });
     best.iter_mut().for_each(|track| track.is_promoted = is_promoted(&track.track_id));
     let explanation = match prediction.limit {
-        _ if !best.is_empty() => format!(
-            "The figures show what each track would gain if it alone were boosted by up to {} %.",
-            100.0 * SUGGESTED_BOOST
-        ),
-        _ if names.is_empty() => {
-            "The owner has no tracks in the track register, in campaigns or in opt-ins.".to_owned()
-        }
-        Limit::TooLittleTraffic | Limit::Blocked => reply::explanation(prediction, campaign, false).to_owned(),
-        _ => "No further track is close enough to being played for promotion to help it.".to_owned(),
+        _ if !best.is_empty() => "Each figure is for a new campaign with only that track and an unlimited budget.",
+        _ if spec.tracks.is_empty() => "The owner has no tracks in the track register, in campaigns or in opt-ins.",
+        Limit::TooLittleTraffic | Limit::Blocked => reply::explanation(prediction, campaign, false),
+        _ => "No further track is close enough to being played for promotion to help it.",
     };
+    let explanation = explanation.to_owned();
     let period_ms = spec.end_ms - spec.start_ms;
     let mut basis = reply::basis(asker, &forecast.basis, period_ms);
     basis.warnings.extend(reply::unseen_targets(&spec, &forecast.basis).warnings);
@@ -186,7 +180,8 @@ async fn check_tracks(names: &[String]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The settings of a campaign without tracks and without a goal. The names of the request's fields have this `prefix`.
+/// The settings that the owner's terms give a campaign without tracks and without a goal. The names of the request's fields
+/// have this `prefix`.
 fn settings(
     asker: Asker<'_>,
     prefix: &str,
@@ -210,64 +205,56 @@ fn settings(
     bad.finish().map_err(ApiError::Invalid)?;
     check_owner(&format!("{prefix}owner"), &owner, asker.caller)?;
     let start_ms = asker.management.agreed_ms();
-    Ok(Spec {
-        owner,
-        markets,
-        surfaces,
-        start_ms,
-        end_ms: start_ms + if period_ms == 0 { PERIOD_DEFAULT_MS } else { period_ms },
-        budget_micros: MICROS_MAX,
-        price_micros: 1,
-        counts_plays: true,
-        boost_cap: BOOST_CAP_DEFAULT,
-        expected_billable_share: BILLABLE_SHARE_DEFAULT,
-        ..Spec::default()
-    })
+    let end_ms = start_ms + if period_ms == 0 { PERIOD_DEFAULT_MS } else { period_ms };
+    let terms = carrier_terms(asker.management, &owner);
+    Ok(Spec { owner, markets, surfaces, start_ms, end_ms, ..terms })
 }
 
-/// Gives the settings the tracks with these ids or ISRCs, and forecasts them.
+/// Gives the settings the tracks with these ids or ISRCs and the `known` ones from the register, and forecasts them.
 async fn forecast(
     asker: Asker<'_>,
     question: Question,
     spec: &mut Spec,
     names: &[String],
+    known: Vec<Track>,
     like: (&str, &str),
 ) -> Result<(Lookup, Forecast), ApiError> {
     let mut looked_up: Vec<&str> = names.iter().map(String::as_str).collect();
     looked_up.push(like.1);
-    let lookup = asker.look_up(&looked_up).await?;
+    let mut lookup = asker.look_up(&looked_up).await?;
     let owner = spec.owner.clone();
-    let rights = asker.rights(&lookup, &owner);
-    spec.tracks = rights.resolve(names).await;
+    let mut ids = asker.rights(&lookup, &owner).resolve(names).await;
+    for track in known {
+        checkpoint().await;
+        ids.push(track.id.clone());
+        lookup.add(track);
+    }
+    // Both parts are sorted already, so this only merges them.
+    ids.sort();
+    ids.dedup();
+    spec.tracks = ids;
     if spec.tracks.len() > TRACKS_MAX {
         return Err(ApiError::TooMany(format!(
             "one forecast can have at most {TRACKS_MAX} tracks. Choose fewer artists"
         )));
     }
-    let asked = vec![rights.planned(spec, None, like).await?];
+    let asked = vec![asker.rights(&lookup, &owner).planned(spec, None, like).await?];
     let inquiry = Inquiry { question, asked, booked: &[], owners: &asker.caller.owners };
     let forecast = Box::pin(asker.management.forecasts.forecast(inquiry, asker.deadline)).await?;
     Ok((lookup, forecast))
 }
 
-/// The owner's eligible tracks in the register, by these artists or else by all. It stops soon after [`TRACKS_MAX`].
-async fn registered(asker: Asker<'_>, owner: &str, artists: &[String]) -> Result<Vec<String>, ApiError> {
-    if !artists.is_empty() {
-        let mut search = ArtistSearch::new(artists);
-        search.read(&asker.management.register, owner, Some(true), asker.deadline).await?;
-        let chosen = search.choose().map_err(|why| ApiError::invalid("artists", why))?;
-        return Ok(chosen.artists.into_values().flatten().collect());
-    }
-    let filter = TrackFilter { owners: vec![owner.to_owned()], eligible: Some(true), ..TrackFilter::default() };
-    let mut ids = Vec::new();
-    let mut next = Some(String::new());
-    while let Some(after) = next.filter(|_| ids.len() <= TRACKS_MAX) {
-        let page =
-            Box::pin(asker.management.register.list_tracks(&filter, &after, 8 * READ_MAX, asker.deadline)).await?;
-        ids.extend(page.tracks.into_iter().map(|track| track.id));
-        next = page.next;
-    }
-    Ok(ids)
+/// The first `limit` of the owner's eligible tracks in the register.
+async fn registered(asker: Asker<'_>, owner: &str, limit: usize) -> Result<Vec<Track>, ApiError> {
+    Ok(asker.management.register.tracks_of(owner, Some(true), limit, asker.deadline).await?)
+}
+
+/// The ids of the owner's eligible tracks by these artists.
+async fn of_artists(asker: Asker<'_>, owner: &str, artists: &[String]) -> Result<Vec<String>, ApiError> {
+    let mut search = ArtistSearch::new(artists);
+    search.read(&asker.management.register, owner, Some(true), asker.deadline).await?;
+    let chosen = search.choose().map_err(|why| ApiError::invalid("artists", why))?;
+    Ok(chosen.artists.into_values().flatten().collect())
 }
 
 /// The tracks of the owner's campaigns and opt-ins. It stops soon after [`TRACKS_MAX`].

@@ -58,7 +58,7 @@ pub(super) async fn warnings(management: &Management, owners: &[v1::Owner], can_
                 similar.join(" and ")
             ));
         }
-        let tracks = || management.register.tracks_of(name, 1, patience);
+        let tracks = || management.register.tracks_of(name, None, 1, patience);
         if management.register.may_have_register() && tracks().await.is_ok_and(|tracks| tracks.is_empty()) {
             warnings
                 .push(format!("the track register gives no track to {name:?}. Spell the name as the register does"));
