@@ -284,6 +284,8 @@ fn a_time_without_traffic_is_refused_but_daily_batches_are_not() {
         (vec![whole(0), vec![DAY_MS + 6 * HOUR_MS]], Some("no requests")),
         (vec![whole(0), whole(7), whole(14)], Some("no requests")),
         (vec![whole(2), Vec::from_iter((0..9).map(|at| at * 5 * HOUR_MS + 4 * HOUR_MS))], Some("requests between")),
+        (vec![whole(0), Vec::from_iter((24..240).map(|hour| hour * HOUR_MS))], Some("hardly any")),
+        (vec![whole(0), whole(7), Vec::from_iter((24..168).map(|hour| hour * HOUR_MS))], Some("hardly any")),
         (vec![whole(0), whole(1), vec![2 * DAY_MS + HOUR_MS]], None),
         (vec![spread(0, HOUR_MS), spread(1, HOUR_MS), spread(2, HOUR_MS)], None),
     ] {

@@ -16,6 +16,8 @@ const WRONG_ONE_IN: usize = 10;
 const ROUNDED_MS: u64 = 1_000_000;
 /// The longest time without requests. It allows a daily batch that starts half a day late.
 const GAP_MAX_MS: u64 = 36 * HOUR_MS;
+/// A time of that length counts as empty if it has less than this share of the requests of the busiest one.
+const TRICKLE_ONE_IN: usize = 20;
 /// At most this share of the requests, at the start or at the end of a file, can count as strays.
 const STRAY_ONE_IN: usize = 200;
 /// Strays may lie this share of the file's time away from the other requests, which raises the budgets by as much.
@@ -136,9 +138,16 @@ impl Origins {
                 return refusal("no requests", at - 1, at);
             }
         }
-        for (from, to) in [(0, strays_max), (last - strays_max, last)] {
-            if time_ms(to) - time_ms(from) > GAP_MAX_MS {
-                return refusal("hardly any requests", from, to);
+        let mut busiest = 0;
+        for from in 0..=last {
+            while from + busiest <= last && time_ms(from + busiest) - time_ms(from) <= GAP_MAX_MS {
+                busiest += 1;
+            }
+        }
+        let trickle = busiest / TRICKLE_ONE_IN;
+        for to in trickle..=last {
+            if time_ms(to) - time_ms(to - trickle) > GAP_MAX_MS {
+                return refusal("hardly any requests", to - trickle, to);
             }
         }
         Ok(())
