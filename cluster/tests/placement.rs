@@ -673,7 +673,9 @@ fn what_can_not_be_done_with_two_nodes_is_refused_with_the_reason() {
     assert_eq!(removed(&two(Place::open()), 1), Ok(vec![vec![2]]));
     assert_eq!(removed(&two(away.clone()), 2), Ok(vec![vec![1]]), "it is lost");
     let why = "if node 1 is taken out, shard 0 needs node 2, which does not answer. Start node 2 first";
-    assert_eq!(removed(&two(away), 1), Err(why.to_owned()));
+    assert_eq!(removed(&two(away.clone()), 1), Err(why.to_owned()));
+    let drained = plan(&two(away), Goal::Empty(1)).expect_err("no node can take its replicas");
+    assert!(drained.ends_with("start node 2 first, which does not answer"), "{drained}");
     let lead = plan(&two(Place::open()), Goal::Lead { shard: ShardId(0), node: 2 });
     let why = "node 2 is a standby of shard 0: only a shard with three replicas can change its leader";
     assert_eq!(lead, Err(why.to_owned()));

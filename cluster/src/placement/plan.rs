@@ -285,7 +285,10 @@ fn no_successor(observed: &PlanInput, shard: ShardId, node: NodeId, shrinks: boo
             format!("add a node first, or run `andante cluster replicate {REPLICATION}`")
         }
         (false, false) => "add a node first".to_owned(),
-        (false, true) => format!("add a node first, or let the cluster shrink: {verb} node {node}"),
+        (false, true) => match silent {
+            Some(silent) => format!("start node {silent} first, which does not answer"),
+            None => format!("add a node first, or let the cluster shrink: {verb} node {node}"),
+        },
     };
     let barred: Vec<String> = others.map(|(other, place)| format!("node {other} {}", place.why_not())).collect();
     let barred = if barred.is_empty() { "there are no other nodes".to_owned() } else { barred.join(", ") };
