@@ -52,7 +52,7 @@ fn calls_with(metrics: &Metrics, methods: &[Method], codes: &[Code]) -> u64 {
     methods.iter().map(|method| metrics.rpc.count_with(*method, codes)).sum()
 }
 
-const SYMPTOMS: [Symptom; 17] = [
+const SYMPTOMS: [Symptom; 18] = [
     Symptom {
         events: |it| calls_with(it, &SERVING, &FAILURES) + calls_with(it, &SERVING, &[Code::ResourceExhausted]),
         limit: Limit::Share(0.01, |it| calls(it, &SERVING)),
@@ -164,11 +164,16 @@ const SYMPTOMS: [Symptom; 17] = [
         text: "snapshots to or from NODE keep failing. Check the disk space of both nodes, and the network between them",
     },
     Symptom {
-        // A hanging actor suspends its cell, which is about ten times as common as a failure.
-        events: |it| it.actor_restarts.get() + it.cells_suspended.get() / 10,
+        events: |it| it.cells_suspended.get(),
+        limit: Limit::Share(0.01, |it| it.ticks.get()),
+        kind: Kind::ServiceImpaired,
+        text: "campaigns on NODE lose placements, because their actors keep answering late. Look for overload",
+    },
+    Symptom {
+        events: |it| it.actor_restarts.get(),
         limit: Limit::InAll(5),
         kind: Kind::WorkFails,
-        text: "campaign actors on NODE keep failing or hanging. Search its log for `campaign actor failed`",
+        text: "campaign actors on NODE keep failing. Search its log for `campaign actor failed`",
     },
 ];
 
@@ -270,7 +275,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_lasting_symptom_is_named_after_three_minutes_until_it_ends() {
-        let troubles: [(Trouble, &str); 13] = [
+        let troubles: [(Trouble, &str); 14] = [
             (|it| call(it, Method::Report, Code::ResourceExhausted, 1), "reports fail on node 7"),
             (|it| drop(it.rpc.begin(Method::FinishSlate)), "give up"),
             (|it| outcome(it, OutcomeStatus::Unknown), "cannot process"),
@@ -282,6 +287,7 @@ mod tests {
             (|it| call(it, Method::GetScores, Code::Ok, 100_001), "are slow"),
             (|it| it.queue.observe_micros(60_000), "overloaded"),
             (|it| it.tick_lag.observe_micros(2_000_000), "reacts late"),
+            (|it| _ = it.cells_suspended.inc(), "answering late"),
             (|it| _ = it.log_sync_micros.inc_by(600_000), "disk sync"),
             (|it| _ = it.failed_handshakes.inc(), "handshakes"),
         ];

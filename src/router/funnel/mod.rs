@@ -12,7 +12,6 @@ use andante_base::{
     records::{SurfaceFunnel, SurfaceList},
 };
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 pub use self::cause::Cause;
 
@@ -61,16 +60,10 @@ struct Recent {
 }
 
 /// The funnels of one node.
+#[derive(Default)]
 pub struct Funnels {
     tallies: Mutex<BTreeMap<Key, Tally>>,
     recent: Mutex<BTreeMap<String, Recent>>,
-    started: Instant,
-}
-
-impl Default for Funnels {
-    fn default() -> Self {
-        Self { tallies: Mutex::default(), recent: Mutex::default(), started: Instant::now() }
-    }
 }
 
 impl Funnels {
@@ -104,14 +97,9 @@ impl Funnels {
         change(tallies.entry(key).or_insert_with(|| Tally { name: name.to_owned(), ..Tally::default() }))
     }
 
-    /// The part of the window that lies before the node's start.
-    pub fn uncounted_ms(&self) -> u64 {
-        WINDOW_MS.saturating_sub(self.started.elapsed().as_millis() as u64)
-    }
-
-    /// Moves the window on, and returns the funnel of each surface that has had traffic in it.
-    pub fn sample(&self, names: &SurfaceList) -> Vec<SurfaceFunnel> {
-        let part = self.started.elapsed().as_millis() as u64 / PART_MS;
+    /// Moves the window on, and returns the funnel of each surface that has had traffic in it. `uptime_ms` never falls.
+    pub fn sample(&self, names: &SurfaceList, uptime_ms: u64) -> Vec<SurfaceFunnel> {
+        let part = uptime_ms / PART_MS;
         let tallies = std::mem::take(&mut *self.tallies.lock());
         let mut recent = self.recent.lock();
         recent.retain(|_, surface| {
@@ -165,7 +153,6 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use andante_campaign::token::surface_hash;
-    use tokio::time::{Duration, advance};
 
     use super::*;
 
@@ -173,30 +160,25 @@ mod tests {
         Surface::Named(name, surface_hash(name))
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn requests_and_reports_meet_under_their_surfaces_name_and_leave_with_the_window() {
+    #[test]
+    fn requests_and_reports_meet_under_their_surfaces_name_and_leave_with_the_window() {
         let names = SurfaceList { names: vec!["radio".into()], ..SurfaceList::default() };
         let funnels = Funnels::default();
         funnels.count(named("radio"), Counts::of([(Step::Requests, 1)]));
-        funnels.sample(&names);
-        advance(Duration::from_millis(LATEST_MS)).await;
+        funnels.sample(&names, 0);
         for length_ms in [5, 187, 200] {
             let reported = Counts::of([(Step::Reports, 1)]);
             funnels.count_loss(Surface::Numbered(1), reported, Step::Billed, || Cause::ShortPlay(length_ms));
         }
-        let [radio] = &funnels.sample(&names)[..] else { panic!("there is not exactly one surface") };
+        let [radio] = &funnels.sample(&names, LATEST_MS)[..] else { panic!("there is not exactly one surface") };
         assert_eq!((&*radio.surface, &*radio.counts), ("radio", &[1, 0, 0, 0, 3, 0, 0, 0, 0][..]));
         assert_eq!(radio.latest_counts, [0, 0, 0, 0, 3, 0, 0, 0, 0]);
         assert!(radio.causes[Step::Billed as usize].contains("187 ms"), "{radio:?}");
-        assert_eq!(funnels.uncounted_ms(), WINDOW_MS - LATEST_MS);
-
-        advance(Duration::from_millis(WINDOW_MS)).await;
-        assert_eq!(funnels.sample(&names), []);
-        assert_eq!(funnels.uncounted_ms(), 0);
+        assert_eq!(funnels.sample(&names, LATEST_MS + WINDOW_MS), []);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_flood_of_surfaces_takes_bounded_room_and_loses_no_count() {
+    #[test]
+    fn a_flood_of_surfaces_takes_bounded_room_and_loses_no_count() {
         let funnels = Funnels::default();
         let mut causes = 0;
         for number in 0..10_000 {
@@ -205,7 +187,7 @@ mod tests {
                 Cause::Relevance(-1.0)
             });
         }
-        let sampled = funnels.sample(&SurfaceList::default());
+        let sampled = funnels.sample(&SurfaceList::default(), 0);
         assert!(sampled.len() <= SURFACES_MAX + 1 && causes < 200, "{} surfaces, {causes} causes", sampled.len());
         assert_eq!(sampled.iter().map(|funnel| funnel.counts[0]).sum::<u64>(), 10_000);
     }

@@ -14,6 +14,7 @@ use andante_cluster::{
     host::{Join, Leadership},
 };
 use anyhow::{Context, ensure};
+use futures::future::try_join_all;
 use tokio::{
     task::JoinHandle,
     time::{Instant, sleep},
@@ -39,8 +40,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two checks of a starting node's readiness.
 const READY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Builds the web pages of a node with this environment.
-pub type MakePages = fn(&Env) -> anyhow::Result<Pages>;
+/// Builds the web pages of a node with this environment. The flag says whether visitors must log in.
+pub type MakePages = fn(&Env, bool) -> anyhow::Result<Pages>;
 
 /// What differs from a plain node.
 #[derive(Default)]
@@ -62,6 +63,8 @@ struct Member {
     env: Env,
     data_dir: PathBuf,
     grpc: SocketAddr,
+    /// A second port for clients, which needs an access token. Only a node with pages has it.
+    guarded: SocketAddr,
     peer: SocketAddr,
     running: Option<Running>,
 }
@@ -84,7 +87,7 @@ impl LocalCluster {
         let free = (Ipv4Addr::LOCALHOST, 0).into();
         let member = |i: usize| {
             let data_dir = dir.join(format!("node-{}", i + 1));
-            Member { env: env(), data_dir, grpc: free, peer: free, running: None }
+            Member { env: env(), data_dir, grpc: free, guarded: free, peer: free, running: None }
         };
         let mut cluster = Self { members: (0..nodes).map(member).collect(), extras };
         for i in 0..nodes {
@@ -97,6 +100,11 @@ impl LocalCluster {
     /// The nodes' addresses for clients.
     pub(super) fn addresses(&self) -> Vec<String> {
         self.members.iter().map(|member| member.grpc.to_string()).collect()
+    }
+
+    /// The first node's address at which visitors must log in.
+    pub(super) fn guarded_address(&self) -> SocketAddr {
+        self.members[0].guarded
     }
 
     /// The nodes' addresses for other nodes.
@@ -124,20 +132,26 @@ impl LocalCluster {
             ensure!(Instant::now() < deadline, "it did not become ready: {reason}");
             sleep(READY_INTERVAL).await;
         }
-        let http = (Ipv4Addr::LOCALHOST, 0).into();
-        let listeners =
-            Listeners::bind(&member.env, member.grpc, http).await.context("cannot listen on a loopback port")?;
-        member.grpc = listeners.grpc_addr();
-        let pages = self.extras.pages.map(|make| make(&member.env)).transpose()?;
         let stop = CancellationToken::new();
-        let serving = tokio::spawn({
+        let mut ports = vec![(&mut member.grpc, false)];
+        if self.extras.pages.is_some() {
+            ports.push((&mut member.guarded, true));
+        }
+        let mut servers = Vec::new();
+        for (address, auth) in ports {
+            let http = (Ipv4Addr::LOCALHOST, 0).into();
+            let listeners =
+                Listeners::bind(&member.env, *address, http).await.context("cannot listen on a loopback port")?;
+            *address = listeners.grpc_addr();
+            let pages = self.extras.pages.map(|make| make(&member.env, auth)).transpose()?;
+            let witness = self.extras.witnesses.get(i).cloned();
+            let config = ServeConfig { pages, witness, auth, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
             let node = node.clone();
             let env = member.env.clone();
-            let stop = stop.clone();
-            let witness = self.extras.witnesses.get(i).cloned();
-            let config = ServeConfig { pages, witness, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
-            async move { handlers::serve(node, &env, listeners, config, Box::pin(stop.cancelled_owned())).await }
-        });
+            let stopped = Box::pin(stop.clone().cancelled_owned());
+            servers.push(async move { handlers::serve(node, &env, listeners, config, stopped).await });
+        }
+        let serving = tokio::spawn(async { try_join_all(servers).await.map(drop) });
         member.running = Some(Running { node, stop, serving });
         Ok(())
     }

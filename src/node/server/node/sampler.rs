@@ -4,6 +4,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use andante_actor::shard::Role;
 use andante_base::{
+    funnel::WINDOW_MS,
     metrics::{Metrics, ShardMoney, Space},
     rpc::Method,
     surface_list::CachedNames,
@@ -60,6 +61,7 @@ async fn sample(sampled: Arc<Sampled>) {
     let mut watch = CertificateWatch::default();
     let mut findings = OwnFindings::default();
     let surfaces = CachedNames::default();
+    let started_ms = clock.monotonic_ms();
     metrics.set_findings(&[]);
     for sample in 1..u64::MAX {
         times.tick().await;
@@ -78,10 +80,11 @@ async fn sample(sampled: Arc<Sampled>) {
         let scored = metrics.rpc.count(Method::FinishSlate) + metrics.rpc.count(Method::BuildSlate);
         super::caps::sample(topology, condition.memory_limit_bytes());
         let directory = host.directory().borrow().clone();
+        let uptime_ms = clock.monotonic_ms() - started_ms;
         condition.set(Condition {
-            funnels: router.funnels.sample(&surfaces.get(&directory)),
+            funnels: router.funnels.sample(&surfaces.get(&directory), uptime_ms),
             // Before its first start, other nodes had this node's traffic.
-            uncounted_ms: if host.identity().boot_id > 1 { router.funnels.uncounted_ms() } else { 0 },
+            uncounted_ms: if host.identity().boot_id > 1 { WINDOW_MS.saturating_sub(uptime_ms) } else { 0 },
             refused_slates_per_second: refusals.per_second(Instant::now(), metrics.refused_slates()),
             due: Some(management.due_plays()),
             findings: findings.sample(&sampled).into_iter().map(Into::into).collect(),

@@ -11,6 +11,7 @@ mod roster;
 
 use std::{
     convert::Infallible,
+    net::SocketAddr,
     ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
@@ -108,9 +109,6 @@ struct Traffic {
 }
 
 impl Showcase {
-    /// A label whose page is worth a look.
-    pub const LABEL: &str = RELEASES[0].owner;
-
     /// Starts the nodes with their data in `dir`. Their clock is in the past until [`Showcase::fill`] has finished.
     ///
     /// # Errors
@@ -137,6 +135,15 @@ impl Showcase {
     /// The nodes' addresses for clients and browsers.
     pub fn addresses(&self) -> Vec<String> {
         self.cluster.addresses()
+    }
+
+    /// The address at which a visitor logs in as one of the labels, and a new access token for that.
+    ///
+    /// # Errors
+    /// The cluster refuses the token.
+    pub async fn label_login(&self) -> Result<(SocketAddr, String), CallError> {
+        let request = v1::AddOwnerRequest { owner: RELEASES[0].owner.into(), ..Default::default() };
+        Ok((self.cluster.guarded_address(), self.client.add_owner(request).await?.token))
     }
 
     /// A client of all nodes.
@@ -178,10 +185,7 @@ impl Showcase {
         let settings = Some(v1::ClusterSettings { currency: "EUR".into(), ..Default::default() });
         let mut request = v1::UpdateClusterSettingsRequest { settings, ..Default::default() };
         request.update_mask.get_or_insert_default().paths.push("currency".into());
-        self.client.update_cluster_settings(request).await?;
-        // The sample labels have no access tokens, so only the default terms bind them.
-        let terms = Some(v1::OwnerTerms { credit_limit_micros: Some(0), ..Default::default() });
-        self.client.set_terms(v1::SetTermsRequest { terms, ..Default::default() }).await.map(drop)
+        self.client.update_cluster_settings(request).await.map(drop)
     }
 
     /// Lets the first node lead all its shards, so that a rebalance has something to do.
@@ -213,7 +217,7 @@ impl Showcase {
             Twist::Blocked => {
                 for track_id in release.tracks() {
                     let reason = "the rights are disputed".into();
-                    self.client.block_track(v1::BlockTrackRequest { track_id, reason, owner: String::new() }).await?;
+                    self.client.block_track(v1::BlockTrackRequest { track_id, reason, ..Default::default() }).await?;
                 }
             }
             _ => {}
@@ -233,6 +237,8 @@ impl Showcase {
 
     /// Plays the time since the release of the day, whose traffic grows to that of the present.
     async fn play_last_minutes(&mut self) {
+        // The nodes must have sampled the earlier requests, or these would count in the funnel of the last minutes.
+        sleep(SAMPLED_WITHIN).await;
         self.clock.jump(self.clock.lag_ms().saturating_sub(RELEASED_AGO_MS));
         let live_requests = LIVE.0 * SHORT_JUMP_MS / LIVE.1.as_millis() as u64;
         while self.clock.lag_ms() > 0 {

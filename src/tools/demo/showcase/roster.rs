@@ -81,7 +81,8 @@ pub(super) const RELEASES: [Release; 14] = [
 
 /// Sets default terms that allow opt-ins, and gives each paying label a credit limit.
 pub(super) async fn set_terms(client: &Client) -> Result<(), CallError> {
-    let defaults = OwnerTerms { max_opt_in_tracks: Some(10_000), ..OwnerTerms::default() };
+    let defaults =
+        OwnerTerms { max_opt_in_tracks: Some(10_000), credit_limit_micros: Some(0), ..OwnerTerms::default() };
     let credit = OwnerTerms { credit_limit_micros: Some(25_000_000_000), ..OwnerTerms::default() };
     for (owner, terms) in [("", defaults), (KETTLE, credit), (TRAM, credit), (MOSS, credit)] {
         client.set_terms(SetTermsRequest { owner: owner.into(), terms: Some(terms), ..Default::default() }).await?;

@@ -136,8 +136,9 @@ async fn check_command(Args { command, track, seconds, seed, json, .. }: Args, d
 
 /// Runs the showcase until a signal stops it.
 async fn keep(args: &Args, dir: &Path) -> anyhow::Result<()> {
-    let pages =
-        |env: &Env| console::pages(Protection { host_names: vec!["localhost".into()], ..Protection::default() }, env);
+    let pages = |env: &Env, needs_token| {
+        console::pages(Protection { needs_token, host_names: vec!["localhost".into()], ..Protection::default() }, env)
+    };
     let options = ShowcaseOptions { days: args.days, nodes: args.nodes.into(), seed: args.seed, pages };
     let mut stop = pin!(stop_signal());
     let mut showcase = tokio::select! {
@@ -166,19 +167,21 @@ async fn show(showcase: &mut Showcase, dir: &Path, json: bool) -> anyhow::Result
     backups.once(&|_| {}).await?;
     let addresses = showcase.addresses();
     let console = format!("http://{}/", addresses[0]);
-    let label = format!("{console}owner?name={}", Showcase::LABEL);
+    let (login, token) = showcase.label_login().await?;
+    let label = format!("http://{login}/");
     let things = showcase.things_to_try(&std::env::current_exe()?.to_string_lossy());
     if json {
         let commands = BTreeMap::from_iter(things);
-        Output::line(
-            &serde_json::json!({"console": console, "addresses": addresses, "label": label, "try": commands})
-                .to_string(),
-        )?;
+        let shown = serde_json::json!({
+            "console": console, "addresses": addresses, "label": label, "label_token": token, "try": commands
+        });
+        Output::line(&shown.to_string())?;
     } else {
         let server = addresses.join(",");
         let things = Vec::from_iter(things.iter().map(|(what, command)| format!("  {what:<16}{command}"))).join("\n");
         Output::line(&format!(
-            "The console is at {console}\nOne label's results are at {label}\nCommands reach the cluster with --addr {server}\n\n\
+            "The console is at {console}\nTo see what a label sees, log in at {label} with {token}\n\
+             Commands reach the cluster with --addr {server}\n\n\
              Try these in another terminal, and watch the console:\n{things}\n\n\
              Press Ctrl-C to stop the cluster and delete its data. If you have added a node, stop it too."
         ))?;
