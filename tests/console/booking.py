@@ -37,6 +37,7 @@ class Label(unittest.TestCase):
     browser: Browser
     folder: Path
     token: str
+    seller: str
 
     @classmethod
     def setUpClass(cls) -> None:
@@ -51,18 +52,19 @@ class Label(unittest.TestCase):
         andante("owner", "set-terms", "fjord", "--set=credit-limit=none")
         andante("campaign", "create", "rival", "--owner=other", "--track=ot-1", "--budget=5", "--price=1", "--end=+2d")
         cls.token = andante("access", "token", "create", "label", "--role=campaign", "--owner=fjord")["token"]
+        cls.seller = andante("access", "token", "create", "sales", "--role=seller")["token"]
         candidates = "--candidate=a:1,b:0.9,c:0.8,fj-1:0.78,fj-2:0.75,ot-1:0.7"
         for listener in range(REQUESTS):
             andante("score", f"--listener=l{listener}", "--market=SE", candidates, "--slate-length=3")
         cls.browser = stack.enter_context(chromium())
         expect.set_options(timeout=PATIENCE_S * 1000)
 
-    def log_in(self, target: str, *, scripts: bool = True) -> Tab:
+    def log_in(self, target: str, *, scripts: bool = True, token: str = "") -> Tab:
         tab = Tab(self.browser, f"https://{NODES[0]}", scripts=scripts)
         self.addCleanup(tab.context.close)
         self.addCleanup(lambda: self.assertFalse(tab.faults, "\n" + "\n".join(tab.faults)))
         tab.page.goto(target)
-        tab.enter({"token": self.token})
+        tab.enter({"token": token or self.token})
         tab.press("Log in")
         return tab
 
@@ -190,6 +192,79 @@ class Label(unittest.TestCase):
         tab = self.log_in("/catalogue")
         tab.press(f"Opt in the artist: {MARKUP}")
         self.check(tab, "campaigns also promote 1 of these tracks", "never pays for plays that the opt-in gives")
+
+    def test_a_track_is_blocked_only_if_the_block_stops_it(self) -> None:
+        tab = self.log_in("/owner/blocks")
+        self.assertEqual(tab.page.locator("#track").count(), 0, "a track is chosen, and never typed")
+        for unknown in ("Vinterljus", "fj-l", "SEFJ12600009", "ot-1"):
+            with self.assertRaisesRegex(AssertionError, "nothing was blocked"):
+                andante("track", "block", unknown, "--reason=withdrawn", "--force", token=self.token)
+        tab.page.goto("/owner/blocks?find=vinterljus")
+        tab.page.select_option("#track", "fj-1")
+        tab.enter({"reason": "withdrawn"})
+        tab.press("Block the track")
+        self.addCleanup(andante, "track", "unblock", "fj-1", "--owner=fjord")
+        blocks = andante("track", "blocked", "--with-owners")["tracks"]
+        self.assertEqual([block["track_id"] for block in blocks], ["fj-1"])
+
+    def test_a_pause_by_the_service_is_not_offered_for_resuming_and_a_taken_name_not_suggested(self) -> None:
+        andante("campaign", "create", "held", "--owner=fjord", "--track=fj-2", "--budget=5", "--price=1", "--end=+2d")
+        self.addCleanup(andante, "campaign", "end", "held")
+        andante("campaign", "pause", "held")
+        tab = self.log_in("/campaigns?search=held")
+        tab.page.locator("tbody [type=checkbox]").press("Space")
+        tab.press("Resume…")
+        self.check(tab, "There is nothing to resume", "The music service has paused it")
+        tab.page.goto("/campaigns/new?title=Held")
+        self.assertEqual(tab.page.input_value("[name=display-name]"), "Held (2)")
+
+    def test_a_charge_is_not_spend(self) -> None:
+        andante("adjust", "fee", "--owner=fjord", "--charge=930.00", "--reason=mastering")
+        for token in (self.token, self.seller):
+            tab = self.log_in("/overview?period=last-week..this-week", token=token)
+            self.assertRegex(tab.text(), r"93\d\.00")
+            charts = tab.page.locator("section", has=tab.page.get_by_role("heading", name="Spent by day"))
+            self.assertNotRegex(" ".join(charts.all_text_contents()), r"93\d\.00")
+
+    def test_the_first_page_refreshes_and_says_how_old_it_is(self) -> None:
+        tab = self.log_in("/")
+        tab.page.clock.install()
+        tab.page.reload()
+        tab.page.locator("#age").evaluate("(age) => (age.textContent = 'old')")
+        tab.page.clock.fast_forward(60_000)
+        expect(tab.page.locator("#age")).to_contain_text("As of")
+
+    def test_new_default_terms_name_the_campaigns_of_owners_without_a_token(self) -> None:
+        tab = self.log_in("/terms", token=self.seller)
+        tab.enter({"min-price": "2.00"})
+        tab.press("Review the terms")
+        self.assertIn("do not suit 1 campaign of theirs, such as rival", tab.text())
+        self.assertNotIn("All campaigns fit", tab.text())
+
+    def test_one_bank_reference_for_two_labels_gets_a_warning(self) -> None:
+        andante("owner", "pay", "other", "5.00", "--reference=bank-1")
+        andante("owner", "pay", "other", "5.00", "--reference=bank-2")
+        andante("owner", "pay", "other", "0", "--reference=bank-2", "--correct")
+        tab = self.log_in("/", token=self.seller)
+        for reference, is_used in (("bank-1", True), ("bank-2", False), ("bank-3", False)):
+            tab.page.goto("/owner/account?name=fjord")
+            tab.enter({"amount": "5.00", "reference": reference})
+            tab.press("Review the payment")
+            self.assertEqual("other already has a payment with this reference" in tab.text(), is_used, tab.text())
+
+    def test_a_seller_reads_the_terms_that_an_owner_keeps_and_gets_no_link_to_a_refusal(self) -> None:
+        andante("owner", "set-terms", "kept", "--set=credit-limit=70")
+        tab = self.log_in("/owners/new", token=self.seller)
+        tab.enter({"name": "kept"})
+        tab.press("Review the label")
+        self.assertRegex(tab.text(), r"Its own terms are: credit limit 70\.00")
+        tab.page.goto("/terms?name=kept")
+        tab.press("Remove these terms")
+        tab.press("Remove the terms")
+        self.assertEqual(float(tab.page.input_value("[name=credit-limit]")), 70)
+        self.assertNotIn("Default: 70", tab.text())
+        tab.page.goto("/cluster")
+        tab.check_links()
 
     def test_an_artist_is_opted_in_and_a_track_withdrawn(self) -> None:
         def selected() -> list[int]:

@@ -70,6 +70,8 @@ class Tab:
         page = self.page
         if page.locator("#injected").count():
             self.fault("markup in a user's text has become an element")
+        if "`" in (page.locator("main").text_content() or ""):
+            self.fault("a message has backticks")
         # A refresh would replace the elements while axe looks at them.
         page.evaluate("document.querySelector('#refresh input:checked')?.click()")
         # Folded sections have to pass too.

@@ -11,9 +11,10 @@ PROGRAM = os.environ["CONSOLE_PROGRAM"]
 NODES = os.environ["CONSOLE_NODES"].split(",")
 
 
-def andante(*words: str) -> Any:
-    """Runs a command through the first node, and returns its JSON."""
+def andante(*words: str, token: str = "") -> Any:
+    """Runs a command through the first node, and returns its JSON. By default it has the operator's token."""
     options = ["--addr", NODES[0], "--json", f"--timeout={PATIENCE_S}s"]
-    done = subprocess.run([PROGRAM, *words, *options], capture_output=True, text=True)
+    environment = {**os.environ, "ANDANTE_TOKEN": token} if token else None
+    done = subprocess.run([PROGRAM, *words, *options], capture_output=True, text=True, env=environment)
     assert done.returncode == 0, f"{words}: {done.stdout} {done.stderr}"
     return json.loads(done.stdout.splitlines()[-1])

@@ -46,11 +46,13 @@ class Demo:
     def __init__(self, program: str, folder: str, *options: str) -> None:
         command = [program, "demo", "--keep", "--json", *options]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, env={**os.environ, "TMPDIR": folder})
+        self.printed: dict[str, str] = {}
 
     def wait_for_console(self) -> str:
         """Returns the console's address without its last slash, once the history has been played."""
         assert self.process.stdout is not None
-        return str(json.loads(self.process.stdout.readline())["console"]).rstrip("/")
+        self.printed = json.loads(self.process.stdout.readline())
+        return self.printed["console"].rstrip("/")
 
     def stop(self) -> int:
         """Presses Ctrl-C, and returns the exit code."""

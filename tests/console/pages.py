@@ -248,6 +248,20 @@ class Console(unittest.TestCase):
 
     def test_7_the_demo_has_history_and_cleans_up(self) -> None:
         tab = self.open(self.demo.wait_for_console())
+        tab.page.goto("/overview")
+        self.assertNotRegex(tab.text(), r"keep failing|stops at the step")
+        steps = tab.page.get_by_role("region", name="From requests to billed plays")
+        requests = [int(cell.replace(",", "")) for cell in steps.locator("td:nth-of-type(1)").all_inner_texts()]
+        self.assertIn(sum(requests), range(1, 3_300), "about five requests a second, and none of the history")
+
+        label = self.open(self.demo.printed["label"].rstrip("/"))
+        label.page.goto("/")
+        label.enter({"token": self.demo.printed["label_token"]})
+        label.press("Log in")
+        self.assertIn("The Tidal Librarians", label.text())
+        self.assertNotIn("Polite Avalanche", label.text())
+        label.page.close()
+
         for target, expected in (
             ("/campaign?name=polite-avalanche", "The main cause is its relevance floor"),
             ("/campaigns", "Paused"),
@@ -366,6 +380,7 @@ class Console(unittest.TestCase):
         tab.check_links()
 
     def test_8_all_pages_with_a_node_down(self) -> None:
+        andante("score", "--listener=l", "--market=SE", "--candidate=a:1,track-7:0.9", "--slate-length=1")
         os.kill(int(os.environ["CONSOLE_LAST_PID"]), signal.SIGKILL)
         # These campaigns lie on all shards, so the command waits until each shard has a leader again.
         andante("campaign", "pause", *(f"ep-{i}" for i in range(180, CAMPAIGNS)))
@@ -375,6 +390,11 @@ class Console(unittest.TestCase):
         texts = self.check_all_pages(tab)
         self.assertRegex(texts["/cluster"], r"(?i)node \d.* (not answer|down|unreachable)")
         self.assertIn("ep-", texts["/campaigns"])
+        for path in ("/overview", "/cluster"):
+            self.assertRegex(texts[path], r"These figures are partial.* node 3")
+        self.assertNotIn("is waiting", texts["/shard"])
+        tab.page.goto("/operations/preview?kind=drain&node=2")
+        self.assertIn("start node 3 first", tab.text())
 
     def test_9_the_browser_has_used_every_route(self) -> None:
         self.assertEqual(set(os.environ["CONSOLE_ROUTES"].split(",")) - used_routes, set())

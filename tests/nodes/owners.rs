@@ -257,7 +257,8 @@ impl<'a> Caller<'a> {
                 seen
             }
             BlockTrack => {
-                let request = v1::BlockTrackRequest { track_id: name, reason: "own".into(), owner: SECRET.into() };
+                let request =
+                    v1::BlockTrackRequest { track_id: name, reason: "own".into(), owner: SECRET.into(), force: false };
                 self.sees::<v1::BlockTrackResponse>(method, request).await
             }
             UnblockTrack => {
@@ -381,7 +382,12 @@ async fn with_rival() -> Served {
     operator.limit_listener_cost().await;
     operator.select(&opt_ins::change(Add, SECRET), "secret-opt-in/secret").await.expect("opts in");
     for owner in ["", SECRET] {
-        let block = v1::BlockTrackRequest { track_id: BLOCKED.into(), reason: SECRET.into(), owner: owner.into() };
+        let block = v1::BlockTrackRequest {
+            track_id: BLOCKED.into(),
+            reason: SECRET.into(),
+            owner: owner.into(),
+            force: false,
+        };
         operator.call::<_, ()>(Method::BlockTrack, block).await.expect("blocks");
     }
     let track = |id: &str| {

@@ -157,7 +157,7 @@ async fn a_blocked_track_gets_no_offer_on_any_node_until_the_block_is_lifted() {
         .block_track(v1::BlockTrackRequest {
             track_id: "track-a".into(),
             reason: "dispute".into(),
-            owner: String::new(),
+            ..Default::default()
         })
         .await
         .expect("blocks");

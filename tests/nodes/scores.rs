@@ -139,7 +139,7 @@ async fn a_swap_stays_only_if_it_gets_a_token_and_breaks_no_rule() {
     let slate = propose(&served, held_out, [4, 3, 2], 0).await;
     assert_eq!((&*slates::shown(&slate), &*slate.held_out[0].track_id, slate.listener_cost), ("abc", "d", 0.0));
 
-    let block = v1::BlockTrackRequest { track_id: "f".into(), reason: "dispute".into(), owner: String::new() };
+    let block = v1::BlockTrackRequest { track_id: "f".into(), reason: "dispute".into(), ..Default::default() };
     served.campaign().block_track(block).await.expect("blocks");
     assert_eq!(
         slates::shown(&propose(&served, own(), [5, 3, 2], 0).await),

@@ -372,7 +372,7 @@ fn campaigns_go_to_a_spreadsheet_and_back() {
     let edited = exported.replacen(",5.00,", ",6.50,", 1);
     node.write("edited.csv", saved_again(&edited));
     let (code, refused) = node.shown(&["campaign", "import", "edited.csv"]);
-    let difference = "line 2, 2026-01: the campaign exists, but its settings differ: the budget is 5.00 in the cluster but \
+    let difference = "line 2, 2026-01: the campaign exists, but its settings differ: the budget is 5.00 now but \
                       6.50 in the import";
     assert!(code == 4 && refused.contains(difference) && refused.contains("--update"), "{refused}");
     let update = ["campaign", "import", "edited.csv", "--update"];

@@ -1721,6 +1721,9 @@ pub struct ReportFigures {
     /// quarter of an hour. It is 0 by track, artist, surface, market and arm.
     #[prost(uint64, tag = "16")]
     pub displaced: u64,
+    /// The part of `spent_micros` that adjustments have added.
+    #[prost(uint64, tag = "17")]
+    pub charged_micros: u64,
 }
 /// The request of BookAdjustment.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2902,7 +2905,8 @@ pub struct BlockedTrack {
 /// The request of BlockTrack.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BlockTrackRequest {
-    /// Required. The id of the track.
+    /// Required. The id of the track. If the cluster has a track register, an id that is neither in it nor in a campaign gets
+    /// NOT_FOUND.
     #[prost(string, tag = "1")]
     pub track_id: ::prost::alloc::string::String,
     /// Required. Why the track is blocked, in up to 200 bytes. An owner can read only the reasons of its own blocks.
@@ -2911,6 +2915,9 @@ pub struct BlockTrackRequest {
     /// The owner in whose campaigns the track is blocked. Empty means all owners that the caller's token covers.
     #[prost(string, tag = "3")]
     pub owner: ::prost::alloc::string::String,
+    /// Whether to block an unknown id too. It is ignored for a token that is bound to owners.
+    #[prost(bool, tag = "4")]
+    pub force: bool,
 }
 /// The response of BlockTrack.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
@@ -14711,6 +14718,9 @@ pub struct ListOwnersRequest {
     /// Whether to count the usage of the owners that have a credit limit. `page_size` must then be from 1 to 100.
     #[prost(bool, tag = "5")]
     pub with_usage: bool,
+    /// If this is set, each page keeps only the owners that have a payment with this reference.
+    #[prost(string, tag = "6")]
+    pub payment_reference: ::prost::alloc::string::String,
 }
 /// The response of ListOwners.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -132,7 +132,7 @@ pub fn differences(changes: &[FieldChange]) -> String {
         let old = shown(before);
         let new = shown(after);
         Some(match (&**before, &**after) {
-            _ if !setting.kind.is_list() => format!("the {title} is {old} in the cluster but {new} in the import"),
+            _ if !setting.kind.is_list() => format!("the {title} is {old} now but {new} in the import"),
             (_, "") => format!("the import removes {old} from the {title}"),
             ("", _) => format!("the import adds {new} to the {title}"),
             _ => format!("the import replaces {old} with {new} in the {title}"),
@@ -214,7 +214,7 @@ mod tests {
         assert_eq!(
             differences(&changes[..4]),
             "the import removes \"team=a\" from the labels; the import replaces \"a, c\" with \"d\" in the tracks; the \
-             import adds \"NO\" to the markets; the budget is 5.00 in the cluster but 6.00 in the import"
+             import adds \"NO\" to the markets; the budget is 5.00 now but 6.00 in the import"
         );
         assert!(super::changes(&before, &before).is_empty());
     }

@@ -70,6 +70,7 @@ pub(super) struct Layout<'a> {
     pub(super) json_link: Option<String>,
     info: Option<&'a GetServerInfoResponse>,
     pub(super) is_live: bool,
+    refresh_ms: u64,
     is_label: bool,
 }
 
@@ -87,7 +88,9 @@ impl<'a> Layout<'a> {
         let tabs = offered.map(|(section, title, path, _)| Tab { title, path, is_current: Some(section) == current });
         let tabs = tabs.collect();
         let is_label = info.is_some_and(is_label);
-        Self { title, content: render(page), tabs, json_link: None, info, is_live: false, is_label }
+        // The pages with results read whole reports, so they refresh less often.
+        let refresh_ms = if matches!(current, Some(Section::Overview | Section::Owners)) { 60_000 } else { 5_000 };
+        Self { title, content: render(page), tabs, json_link: None, info, is_live: false, refresh_ms, is_label }
     }
 
     /// The name of a visitor who has signed on at a proxy. Only the proxy can end that session.

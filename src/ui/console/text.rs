@@ -1,5 +1,6 @@
 //! Values and commands as the pages show them.
 
+use andante_base::words::without_micros;
 use andante_ui_shared::look;
 use jiff::{Timestamp, tz::TimeZone};
 
@@ -24,9 +25,15 @@ pub(super) fn time(ms: u64, time_zone: &str) -> String {
     at.to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M %Z").to_string()
 }
 
-/// A message of the API as a sentence, with a capital letter and a full stop.
+/// A message with quotation marks in place of the backticks that a terminal shows, and without the micros that follow an
+/// amount for programmers.
+pub(super) fn plain(message: &str) -> String {
+    without_micros(message).replace('`', "\"")
+}
+
+/// A message of the API as a plain sentence, with a capital letter and a full stop.
 pub(super) fn sentence(message: &str) -> String {
-    let message = message.replace(OWN_URL, "the node");
+    let message = plain(message).replace(OWN_URL, "the node");
     let message = message.trim();
     let end = if message.is_empty() || message.ends_with(['.', '?', '!']) { "" } else { "." };
     capitalised(message) + end

@@ -194,7 +194,7 @@ impl Visit {
         self.respond(section, title, page, data, false)
     }
 
-    /// Like [`Visit::show`], for a page that refreshes itself every few seconds.
+    /// Like [`Visit::show`], for a page that refreshes itself.
     pub(super) fn show_live(
         &self,
         section: Section,

@@ -126,10 +126,16 @@ pub fn opt_in_title(row: &ReportRow) -> String {
     format!("(opt-in of {})", row.owner)
 }
 
-/// How the spend compares with the plan, if there is one. A report has no prices, so the mean price stands in. Its
+/// The money of the plays, without the charges of adjustments.
+pub fn played_micros(figures: &ReportFigures) -> u64 {
+    figures.spent_micros.saturating_sub(figures.charged_micros)
+}
+
+/// How the spend on plays compares with the plan, if there is one. A report has no prices, so the mean price stands in. Its
 /// plan stands in for the budgets.
 pub fn pace(figures: &ReportFigures) -> Option<Pace> {
-    let ReportFigures { spent_micros, planned_micros, billed, .. } = *figures;
+    let ReportFigures { planned_micros, billed, .. } = *figures;
+    let spent_micros = played_micros(figures);
     (planned_micros > 0).then(|| Pace::of(spent_micros, planned_micros, spent_micros / billed.max(1), planned_micros))
 }
 
@@ -172,16 +178,9 @@ pub fn group(row: &ReportRow, dimension: ReportDimension) -> &str {
 
 /// The rows without a total, so that a spreadsheet can sum them. Each row of a statement also has the period, its
 /// finality, and the rounded sum of its owner.
+///
+/// With commas, owners and the ids of adjustments stay as they are, so that a program can join on them.
 pub fn csv(report: &Report, dialect: Dialect, is_statement: bool) -> String {
-    csv_with_keys(report, dialect, is_statement, cell::write)
-}
-
-/// Like [`csv`] with commas, but owners and the ids of adjustments stay as they are, so that a program can join on them.
-pub fn csv_for_programs(report: &Report, is_statement: bool) -> String {
-    csv_with_keys(report, Dialect::COMMAS, is_statement, cell::write_for_programs)
-}
-
-fn csv_with_keys(report: &Report, dialect: Dialect, is_statement: bool, write_key: fn(&str) -> String) -> String {
     const COUNTS: [&str; 12] = [
         "billed",
         "goal_plays",
@@ -196,6 +195,7 @@ fn csv_with_keys(report: &Report, dialect: Dialect, is_statement: bool, write_ke
         "reversed",
         "unfunded",
     ];
+    let write_key = if dialect == Dialect::COMMAS { cell::write_for_programs } else { cell::write };
     let Report { group_by, summary, rows, .. } = report;
     let has_campaigns = group_by.contains(&ReportDimension::Campaign);
     let mut header: Vec<String> = group_by.iter().map(json::name).collect();

@@ -111,6 +111,13 @@ pub const FUNNEL_HEADERS: [&str; 7] = [
     "billed plays",
 ];
 
+/// Why a surface has more reports than placements, if one has.
+pub fn surplus_reports(status: &GetClusterStatusResponse) -> Option<&'static str> {
+    let why =
+        "reports exceed placements, because they also count for earlier placements and for those of missing nodes";
+    status.funnels.iter().any(|funnel| funnel.reports > funnel.placements).then_some(why)
+}
+
 /// A surface's name and the counts of its steps.
 pub fn funnel(funnel: &Funnel) -> (&str, [u64; 6]) {
     let Funnel { ref surface, requests, valid_requests, candidates, placements, reports, billed_plays } = *funnel;

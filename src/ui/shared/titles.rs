@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use andante_api::v1::{Campaign, CampaignSpec, GetTracksRequest, GetTracksResponse, ListCampaignsRequest, Track};
+use andante_api::v1::{Campaign, CampaignSpec, GetTracksRequest, GetTracksResponse, Track};
 use andante_client::Client;
 use andante_files::value;
 use andante_rules::register::READ_MAX;
@@ -34,19 +34,6 @@ pub async fn ids_of_isrc(client: &Client, name: &str) -> Vec<String> {
     }
     let tracks = get(client, vec![name.to_owned()]).await.unwrap_or_default().tracks;
     tracks.into_iter().map(|track| track.track_id).filter(|id| id != name).collect()
-}
-
-/// Whether a block of this name would stop nothing, because neither the register nor a campaign or opt-in has it. A block
-/// may be urgent, so a name counts as known while they do not answer.
-pub async fn is_unknown(client: &Client, name: &str) -> bool {
-    let Some(answer) = get(client, vec![name.to_owned()]).await else { return false };
-    if !answer.tracks.is_empty() {
-        return false;
-    }
-    let request =
-        ListCampaignsRequest { track_id: name.to_owned(), page_size: 1, with_opt_ins: true, ..Default::default() };
-    let listed = tokio::time::timeout(WAIT_MAX, client.list_campaigns(request)).await;
-    matches!(listed, Ok(Ok(page)) if page.campaigns.is_empty() && page.next_page_token.is_empty())
 }
 
 impl Titles {

@@ -41,7 +41,7 @@ async fn an_import_changes_what_it_gives_if_asked_to_and_names_what_differs_othe
     assert_eq!(counts(&refused), [0, 0, 0, 1]);
     assert_eq!(
         refused.failures[0].reason,
-        "the campaign exists, but its settings differ: the budget is 100.00 in the cluster but 200.00 in the import"
+        "the campaign exists, but its settings differ: the budget is 100.00 now but 200.00 in the import"
     );
 
     let records = vec![record(spec("new"), &[], true), record(more("there"), &given, true)];

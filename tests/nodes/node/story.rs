@@ -227,7 +227,8 @@ async fn all_statements_about_a_campaign_agree_and_name_the_real_cause() {
             20 => service.opt_in("track-opted").await,
             30 => {
                 let track_id = "track-blocked".into();
-                let block = v1::BlockTrackRequest { track_id, reason: "disputed".into(), owner: "label".into() };
+                let block =
+                    v1::BlockTrackRequest { track_id, reason: "disputed".into(), owner: "label".into(), force: false };
                 client.block_track(block).await.expect("blocks");
             }
             46 => {

@@ -98,8 +98,10 @@ async fn the_feed_has_entries_rights_and_blocks_and_none_of_them_bills() {
         let tracks = vec![v1::TrackUpdate { track_id: "song".into(), owner: Some(owner.into()), ..Default::default() }];
         client.put_tracks(v1::PutTracksRequest { tracks, dry_run: false }).await.expect("puts");
     }
-    let block = v1::BlockTrackRequest { track_id: "hit".into(), reason: "r".into(), owner: String::new() };
-    served.campaign().block_track(block).await.expect("blocks");
+    let block = v1::BlockTrackRequest { track_id: "hit".into(), reason: "r".into(), ..Default::default() };
+    let unknown = served.campaign().block_track(block.clone()).await.expect_err("the register lacks the track");
+    assert_eq!(unknown.code(), tonic::Code::NotFound);
+    served.campaign().block_track(v1::BlockTrackRequest { force: true, ..block }).await.expect("blocks");
     let mut rows = Vec::new();
     let mut feed = v1::feed_service_client::FeedServiceClient::new(served.channel.clone());
     let read = feed.read_feed(v1::ReadFeedRequest { reader: "audit".into(), ..Default::default() }).await;

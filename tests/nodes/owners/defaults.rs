@@ -172,7 +172,12 @@ async fn a_new_owner_whose_name_differs_from_a_known_one_only_in_case_is_refused
         assert_eq!(operator.import(of(wrong, "second")).await.as_deref(), Some(reason::INVALID_REQUEST));
         assert_eq!(fields(operator.call::<_, ()>(Method::RecordPayment, payment(wrong, 1)).await), ["owner"]);
         assert_eq!(fields(operator.with_token(Role::Campaign, &[wrong]).await), ["owners"]);
-        let block = v1::BlockTrackRequest { track_id: "t".into(), reason: "takedown".into(), owner: wrong.into() };
+        let block = v1::BlockTrackRequest {
+            track_id: "t".into(),
+            reason: "takedown".into(),
+            owner: wrong.into(),
+            force: false,
+        };
         assert_eq!(fields(operator.call::<_, ()>(Method::BlockTrack, block).await), ["owner"]);
         let added = v1::AddOwnerRequest { owner: wrong.into(), ..Default::default() };
         assert_eq!(fields(operator.call::<_, ()>(Method::AddOwner, added).await), ["owner"]);

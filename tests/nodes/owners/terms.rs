@@ -210,7 +210,7 @@ async fn a_labels_block_and_its_suspension_stop_only_its_own_campaigns_and_other
         decisions.filter(|one| one.reason() == DecisionReason::TrackBlocked).map(|one| one.campaign).collect::<Vec<_>>()
     };
     let block =
-        |reason: &str| v1::BlockTrackRequest { track_id: "t".into(), reason: reason.into(), owner: String::new() };
+        |reason: &str| v1::BlockTrackRequest { track_id: "t".into(), reason: reason.into(), ..Default::default() };
     let unblock = v1::UnblockTrackRequest { track_id: "t".into(), owner: String::new() };
     label.call::<_, ()>(Method::BlockTrack, block("rights")).await.expect("blocks");
     assert_eq!(stopped().await, ["own"]);

@@ -105,7 +105,12 @@ impl Accountant<'_> {
             return self.caller.find(&v1::UnblockTrackRequest { track_id, owner: owner.into() }).await.map(drop);
         }
         self.books.block = Some((owner, track.into()));
-        let request = v1::BlockTrackRequest { track_id: track.into(), owner: owner.into(), reason: "disputed".into() };
+        let request = v1::BlockTrackRequest {
+            track_id: track.into(),
+            owner: owner.into(),
+            reason: "disputed".into(),
+            force: false,
+        };
         self.caller.get(&request).await.map(drop)
     }
 

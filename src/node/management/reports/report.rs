@@ -172,7 +172,12 @@ impl Report {
             let kind = if query.by_campaign || has_tracks { ReportRowKind::Adjustment } else { ReportRowKind::Named };
             let spent_micros = count(adjustment.amount_micros);
             let credited_micros = count(-adjustment.amount_micros);
-            let figures = ReportFigures { spent_micros, credited_micros, ..ReportFigures::default() };
+            let figures = ReportFigures {
+                spent_micros,
+                charged_micros: spent_micros,
+                credited_micros,
+                ..ReportFigures::default()
+            };
             self.add_row((owner, String::new(), kind, key), Sum { display_name, figures, ..Sum::default() });
         }
     }
@@ -216,6 +221,12 @@ impl Report {
         let mut report = Self { undated_micros, open_until_ms: final_from_ms, may_be_incomplete, ..Self::default() };
         for mut row in statement.rows {
             checkpoint().await;
+            // A statement of an earlier release does not store its charges apart.
+            if row.kind() == ReportRowKind::Adjustment
+                && let Some(figures) = &mut row.figures
+            {
+                figures.charged_micros = figures.spent_micros;
+            }
             if !query.by_campaign {
                 row = ReportRow {
                     owner: row.owner,
@@ -590,6 +601,6 @@ fn add_figures(sum: &mut ReportFigures, added: &ReportFigures) {
     }
     add!(
         spent_micros planned_micros billed goal_plays planned_plays impressions streams short_streams skips saves held_out
-        held_out_streams credited_micros reversed unfunded displaced
+        held_out_streams credited_micros reversed unfunded displaced charged_micros
     );
 }

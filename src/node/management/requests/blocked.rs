@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::{OPTIONAL_WAIT, shard_client::part_of};
 use andante_api::v1::{self, BlockedTrack};
 use andante_base::{
     blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
@@ -14,10 +13,11 @@ use andante_campaign::{
     spec::{is_text, wrong_track},
 };
 use andante_macros::boxed;
+use andante_rules::register::is_visible;
 use tokio::time::Instant;
 
 use super::{campaign::check_owner, error::ApiError, owner};
-use crate::{Management, ReadError, WriteError};
+use crate::{ListFilter, ListQuery, Management, OPTIONAL_WAIT, ReadError, WriteError, shard_client::part_of};
 
 /// Clients may retry after this time if the directory has no leader.
 const RETRY_AFTER_MS: u64 = 200;
@@ -28,7 +28,7 @@ const OWNER_BLOCKS_MAX: usize = 200;
 #[boxed]
 pub async fn block(
     management: &Management,
-    v1::BlockTrackRequest { track_id, reason, owner }: v1::BlockTrackRequest,
+    v1::BlockTrackRequest { track_id, reason, owner, force }: v1::BlockTrackRequest,
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::BlockTrackResponse, ApiError> {
@@ -36,6 +36,12 @@ pub async fn block(
     check_reason("reason", &reason)?;
     for owner in &owners {
         management.check_spelling(owner, deadline).await?;
+    }
+    let insists = force && caller.owners.is_empty();
+    if !insists && Box::pin(is_unknown(management, &track_id, &caller, deadline)).await {
+        return Err(ApiError::NoSuchSubject(format!(
+            "track with the id {track_id:?} in the register or in a campaign"
+        )));
     }
     if !caller.owners.is_empty() {
         let others: Vec<BlockedTrack> = owner_blocks_of(&management.host().directory().borrow().clone()).collect();
@@ -57,6 +63,22 @@ pub async fn block(
         tell_feed(management, "blocked", block, deadline).await;
     }
     Ok(v1::BlockTrackResponse { track: blocks.into_iter().next() })
+}
+
+/// Whether the cluster has a register, and the caller finds this id neither there nor in a campaign or an opt-in. A block may
+/// be urgent, so an id counts as known if the shards do not answer soon.
+async fn is_unknown(management: &Management, track_id: &str, caller: &Caller, deadline: Instant) -> bool {
+    let until = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+    let Ok(lookup) = management.register.look_up_ids(&[track_id], until).await else { return false };
+    let is_registered = lookup.track(track_id).is_some_and(|track| is_visible(&caller.owners, track.borrowed()));
+    if is_registered || !lookup.has_register {
+        return false;
+    }
+    let track = Some(track_id.to_owned());
+    let filter = ListFilter { track, owners: caller.owners.clone(), with_opt_ins: true, ..ListFilter::default() };
+    let query = ListQuery { filter, limit: 1, ..ListQuery::default() };
+    let listed = management.campaigns.list(&query, until).await;
+    listed.is_ok_and(|page| page.views.is_empty() && page.next.is_none())
 }
 
 /// Removes the block of a track.

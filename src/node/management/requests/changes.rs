@@ -150,7 +150,7 @@ mod tests {
             assert_eq!(merge(current, &file, since.as_deref(), &[]).ok(), result, "{file:?}");
         }
         let conflict = merge(&cut, &campaign(950, 2), Some(&[&down]), &[]).expect_err("both changed the budget");
-        assert!(conflict.contains("is 0.0001 in the cluster but 0.00095 in the import"), "{conflict}");
+        assert!(conflict.contains("is 0.0001 now but 0.00095 in the import"), "{conflict}");
         assert_eq!(merge(&cut, &exported, Some(&[&down]), &["budget_micros".into()]), Ok(exported));
     }
 }

@@ -273,7 +273,7 @@ pub(super) fn budget_too_low(campaign: &proto::Campaign, lowest: u64) -> String 
     };
     format!(
         "the {title} must cover what is billed ({billed}), the placements whose outcome is not known yet or may \
-         still come late, and the tokens of any node that did not answer. \
+         still come late, and what is reserved on any server that did not answer. \
          A {title} of {enough} is enough now"
     )
 }

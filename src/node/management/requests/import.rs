@@ -769,7 +769,7 @@ mod tests {
     fn only_what_is_given_is_compared_and_what_differs_is_named() {
         let other = v1::CampaignSpec { budget_micros: 11, owner: "p".into(), ..wire() };
         let paused = |update| request(v1::CampaignSpec { name: "c".into(), ..Default::default() }, &["name"], update);
-        let budget = "the budget is 0.00001 in the cluster but 0.000011 in the import";
+        let budget = "the budget is 0.00001 now but 0.000011 in the import";
         let differs = |how: &str| format!("the campaign exists, but its settings differ: {how}");
         for (request, expected) in [
             (request(wire(), &[], false), "same"),
@@ -779,7 +779,7 @@ mod tests {
             (request(other.clone(), &["budget_micros"], false), &differs(budget)),
             (
                 request(other.clone(), &[], false),
-                &differs(&format!("the owner is \"o\" in the cluster but \"p\" in the import; {budget}")),
+                &differs(&format!("the owner is \"o\" now but \"p\" in the import; {budget}")),
             ),
             (request(other, &["budget_micros"], true), &format!("changes {budget}")),
             (

@@ -175,8 +175,9 @@ pub fn explain_shard(shard: ShardId, directory: &Directory, reports: &Reports) -
             }
         }
     }
+    let is_moving = !here.settled() || directory.operation_on(shard).is_some_and(|(_, step)| step.is_under_way());
     if !waits.is_empty() {
-        reasons.push(format!("the move is waiting because {waits}"));
+        reasons.push(if is_moving { format!("the move is waiting because {waits}") } else { waits });
     }
     reasons.extend(broken);
     Some(reasons)

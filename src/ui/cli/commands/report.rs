@@ -11,7 +11,7 @@ use andante_ui_shared::{
     connect::Common,
     look::bar,
     output::Output,
-    report::{Report, STATEMENT, csv, csv_for_programs, remarks},
+    report::{Report, STATEMENT, csv, remarks},
     time, typed,
 };
 
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     let report = if args.statement { report.into_statement() } else { report };
     let text = match args.format {
-        Format::Csv if !output.is_json() => csv_for_programs(&report, args.statement),
+        Format::Csv if !output.is_json() => csv(&report, Dialect::COMMAS, args.statement),
         Format::CsvSemicolon if !output.is_json() => csv(&report, Dialect::SEMICOLONS, args.statement),
         _ => {
             return output

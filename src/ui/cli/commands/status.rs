@@ -14,7 +14,7 @@ use andante_ui_shared::{
     output::Output,
     status::{
         FUNNEL_HEADERS, Reach, archive, catalog, cordoned, directory_duty, funnel, leader, probe, remarks, replicas,
-        with_shards,
+        surplus_reports, with_shards,
     },
     typed,
 };
@@ -152,7 +152,8 @@ fn describe(status: &GetClusterStatusResponse) -> String {
     for (surface, counts) in status.funnels.iter().map(funnel) {
         funnels.add_row(std::iter::once(surface.to_owned()).chain(counts.map(|count| count.to_string())));
     }
-    let funnels = if funnels.is_empty() { String::new() } else { format!("{funnels}\n") };
+    let surplus = surplus_reports(status).map(|line| format!("{line}\n")).unwrap_or_default();
+    let funnels = if funnels.is_empty() { String::new() } else { format!("{funnels}\n{surplus}") };
     let mut costs = table(["surface", "listener cost", "limit", "displaced share", "effect"]);
     costs.add_rows(status.listener_costs.iter().map(andante_ui_shared::status::listener_cost));
     let costs = if costs.is_empty() { String::new() } else { format!("{costs}\n") };

@@ -138,13 +138,13 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
                     Failure::usage(format!("{track:?} looks like several tracks. Block each one by itself")).into()
                 );
             }
-            Box::pin(check_known(&client, &track, force)).await?;
             // A campaign from before the register may have the ISRC as an id.
             if ids.is_empty() || is_promoted().await? {
                 ids.push(track.clone());
             }
-            for id in ids {
-                block(&client, &id, reason.clone(), &owner, output).await?;
+            for track_id in ids {
+                let request = v1::BlockTrackRequest { track_id, reason: reason.clone(), owner: owner.clone(), force };
+                block(&client, request, output).await?;
             }
         }
         Command::Unblock { track, owner, .. } => {
@@ -175,24 +175,15 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Refuses a name whose block would stop nothing, unless an operator insists.
-async fn check_known(client: &Client, track: &str, force: bool) -> anyhow::Result<()> {
-    if !titles::is_unknown(client, track).await {
-        return Ok(());
-    }
-    let is_operator = client.server_info().await?.owners.is_empty();
-    if force && is_operator {
-        return Ok(());
-    }
-    let why = format!("the register has no track with the id or ISRC {track:?}, so nothing was blocked");
-    let insist = if is_operator { ", or add --force" } else { "" };
-    Err(Failure::usage(format!("{why}. Find its id with `andante track list --search`{insist}")).into())
-}
-
-async fn block(client: &Client, track: &str, reason: String, owner: &str, output: Output) -> anyhow::Result<()> {
-    let blocked = client
-        .block_track(v1::BlockTrackRequest { track_id: track.to_owned(), reason, owner: owner.to_owned() })
-        .await?;
+async fn block(client: &Client, request: v1::BlockTrackRequest, output: Output) -> anyhow::Result<()> {
+    let v1::BlockTrackRequest { track_id: track, owner, .. } = &request;
+    let blocked = match client.block_track(request.clone()).await.map_err(Failure::from) {
+        Err(failure) if failure.exit == NOT_FOUND => {
+            let remedy = "Find its id with `andante track list --search`. An operator can also add --force";
+            return Err(Failure::usage(format!("{}, so nothing was blocked. {remedy}", failure.message())).into());
+        }
+        blocked => blocked?,
+    };
     let whose = match blocked.track.as_ref().is_some_and(|block| !block.owner.is_empty()) {
         false => "all campaigns".to_owned(),
         true if owner.is_empty() => "all your campaigns".to_owned(),

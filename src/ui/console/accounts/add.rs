@@ -89,7 +89,7 @@ async fn proceed(visit: &Visit, form: &Fields, edited: &Edited) -> Result<axum::
     let currency = &visit.info.currency;
     let credit =
         owner.credit_limit_micros.map(|micros| format!("It can book up to {}.", text::money(micros, currency)));
-    let terms = edited.changed_in_words(currency);
+    let terms = term_inputs::listed(&owner.own_terms.unwrap_or_default(), currency);
     let consequences = [
         credit,
         Some(if terms.is_empty() {

@@ -104,6 +104,14 @@ fn in_words(widget: Widget, text: &str, currency: &str) -> String {
     }
 }
 
+/// The terms that are set, such as `lowest price 0.02 EUR; late window 7 days`.
+pub(super) fn listed(terms: &OwnerTerms, currency: &str) -> String {
+    let shown = |(term, label, widget): (&Term, &str, Widget)| {
+        Some(format!("{} {}", label.to_lowercase(), in_words(widget, &(term.text)(terms)?, currency)))
+    };
+    all().filter_map(shown).collect::<Vec<_>>().join("; ")
+}
+
 /// Each term in force that differs between two states of an owner, with its label and both values.
 pub(super) fn differences(before: &Owner, after: &Owner, currency: &str) -> Vec<[String; 3]> {
     let difference = |(term, label, widget): (&Term, &str, Widget)| {
@@ -160,15 +168,6 @@ impl Edited {
             edited.texts = edited.texts.with(term.name, &text);
         }
         edited
-    }
-
-    /// The changed terms with their values, such as `lowest price 0.02 EUR; late window 7 days`.
-    pub(super) fn changed_in_words(&self, currency: &str) -> String {
-        let changed = all().filter(|(term, ..)| self.changed.iter().any(|field| field == term.field));
-        let shown = |(term, label, widget): (&Term, &str, Widget)| {
-            format!("{} {}", label.to_lowercase(), in_words(widget, self.texts.get(term.name), currency))
-        };
-        changed.map(shown).collect::<Vec<_>>().join("; ")
     }
 
     /// The hidden input of the form.

@@ -60,7 +60,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     }
     require(&visit, Role::Seller)?;
     let owner = Box::pin(terms::read(&visit.client, name)).await?;
-    let edited = Edited::read(&Fields::default(), owner.own_terms.unwrap_or_default(), "");
+    let edited = Edited::read(&Fields::default(), own_terms(&visit, &owner).await?, "");
     Box::pin(page(&visit, &owner, edited)).await
 }
 
@@ -83,14 +83,20 @@ pub(super) async fn inherited(visit: &Visit, is_default: bool) -> Result<OwnerTe
     Ok(defaults.unwrap_or(OwnerTerms { late_window_ms: None, max_frequency_cap: None, ..standard }))
 }
 
+/// The terms that the form shows as the owner's own. An owner whose terms were removed keeps its credit limit.
+async fn own_terms(visit: &Visit, owner: &Owner) -> Result<OwnerTerms, Problem> {
+    if let Some(terms) = owner.own_terms {
+        return Ok(terms);
+    }
+    let limit_micros = owner.terms.map_or(owner.limit_micros, |terms| terms.credit_limit_micros);
+    let is_kept = limit_micros != inherited(visit, owner.name.is_empty()).await?.credit_limit_micros;
+    Ok(OwnerTerms { credit_limit_micros: if is_kept { limit_micros } else { None }, ..OwnerTerms::default() })
+}
+
 async fn page(visit: &Visit, owner: &Owner, edited: Edited) -> Answer {
     let name = &*owner.name;
     let is_default = owner.name.is_empty();
-    let mut inherited = inherited(visit, is_default).await?;
-    if let Some(terms) = owner.terms.filter(|_| owner.own_terms.is_none()) {
-        // An owner whose terms were removed keeps its limit.
-        inherited.credit_limit_micros = terms.credit_limit_micros;
-    }
+    let inherited = inherited(visit, is_default).await?;
     let page = Page {
         title: if is_default { "Default terms".to_owned() } else { format!("Terms of {name}") },
         tabs: OwnerTabs::new(visit, name, "/owner/terms"),
@@ -122,7 +128,7 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
     let owner = Box::pin(terms::read(&visit.client, form.get("name"))).await?;
     let removes = form.get("step") == "remove" || !form.get("removes").is_empty();
     let typed = if removes { Fields::default() } else { form.clone() };
-    let mut edited = Edited::read(&typed, owner.own_terms.unwrap_or_default(), &visit.info.currency);
+    let mut edited = Edited::read(&typed, own_terms(&visit, &owner).await?, &visit.info.currency);
     if form.get("step") == "edit" || !edited.errors.is_empty() {
         return Box::pin(page(&visit, &owner, edited)).await;
     }

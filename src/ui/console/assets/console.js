@@ -2,13 +2,13 @@
 // page also works without this script.
 "use strict";
 
-const REFRESH_MS = 5000;
 const TIMEOUT_MS = 30000;
 // How long the form waits for the next key before it searches or forecasts.
 const TYPING_MS = 350;
 const FOCUSABLE = "a[href], button, input, select, textarea, summary, [tabindex]";
 
 const main = document.querySelector("main");
+const refreshMs = Number(main.dataset.live);
 const stale = document.getElementById("stale");
 const control = document.getElementById("refresh");
 
@@ -67,6 +67,7 @@ async function refresh() {
     if (isInUse()) return;
     const fresh = page.querySelector("main");
     replaceContent(fresh);
+    document.getElementById("age").replaceWith(page.getElementById("age"));
     // A page can stop being live, for example when its operation has ended.
     control.hidden = !fresh.hasAttribute("data-live");
     [shownAt, stale.hidden] = [new Date(), true];
@@ -78,7 +79,7 @@ async function refresh() {
 
 async function keepRefreshing() {
   if (control.querySelector("input").checked && !document.hidden && !isInUse()) await refresh();
-  if (!control.hidden) setTimeout(keepRefreshing, REFRESH_MS);
+  if (!control.hidden) setTimeout(keepRefreshing, refreshMs);
 }
 
 // Sends the form without leaving the page, and returns the page that the node would have shown.
@@ -207,5 +208,5 @@ if (booking) enliven(booking);
 addCopyButtons();
 if (control) {
   control.hidden = false;
-  setTimeout(keepRefreshing, REFRESH_MS);
+  setTimeout(keepRefreshing, refreshMs);
 }

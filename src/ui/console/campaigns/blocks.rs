@@ -85,19 +85,21 @@ pub(super) async fn send(visit: Visit, form: Fields) -> Answer {
     let name = named_owner(&visit)?;
     match (form.get("unblock"), form.get("track")) {
         ("", track) => {
-            if Box::pin(titles::is_unknown(&visit.client, track)).await {
-                let why =
-                    format!("Nothing was blocked, because your catalogue has no track with the id or ISRC “{track}”");
-                return Err(Problem::new(
-                    StatusCode::BAD_REQUEST,
-                    format!("{why}. Search for the track, and choose it."),
-                ));
-            }
             let ids = Box::pin(titles::ids_of_isrc(&visit.client, track)).await;
             for track_id in if ids.is_empty() { vec![track.to_owned()] } else { ids } {
                 let reason = form.get("reason").to_owned();
                 let owner = name.clone();
-                visit.client.block_track(BlockTrackRequest { track_id, reason, owner }).await?;
+                let request = BlockTrackRequest { track_id, reason, owner, force: false };
+                match visit.client.block_track(request).await.map_err(Problem::from) {
+                    Err(problem) if problem.status == StatusCode::NOT_FOUND => {
+                        let why = format!(
+                            "Nothing was blocked, because your catalogue has no track with the id or ISRC “{track}”. \
+                             Search for the track, and choose it."
+                        );
+                        return Err(Problem::new(StatusCode::BAD_REQUEST, why));
+                    }
+                    blocked => blocked?,
+                };
             }
         }
         (track, _) => {

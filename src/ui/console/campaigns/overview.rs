@@ -94,7 +94,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let data = Data { attention, running, missing, days, cluster };
     let currency = &visit.info.currency;
     let panels = |days: &Report| {
-        [spend::spent_by_day(days, &[], Unit::Money(currency)), spend::plays_by_day(days, "Opt-ins and goals")]
+        [spend::spent_by_day(days, Unit::Money(currency)), spend::plays_by_day(days, "Opt-ins and goals")]
     };
     let page = Page {
         form: PeriodForm::new("/overview", &visit, refusal.as_ref()),
@@ -109,7 +109,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         figures: data.running.as_ref().map(|listed| listed.figures("Running campaigns", currency)).unwrap_or_default(),
         running: data.running.as_ref().map(|listed| listed.table(&visit, "")),
     };
-    Ok(page.form.finish(visit.show(Section::Overview, "Overview", &page, &data)))
+    Ok(page.form.finish(visit.show_live(Section::Overview, "Overview", &page, &data)))
 }
 
 /// The current listener cost of the surface that has the highest one.

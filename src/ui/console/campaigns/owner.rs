@@ -2,8 +2,7 @@
 //! that they cannot disagree.
 
 use andante_api::v1::{
-    CampaignOrder, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignsRequest, ReportDimension, ReportRow,
-    ReportRowKind,
+    CampaignOrder, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
 };
 use andante_base::calendar;
 use andante_ui_shared::report::{self, Report, due_micros};
@@ -54,9 +53,6 @@ struct Data {
     missing: Vec<String>,
     #[serde(skip)]
     is_not_kept: bool,
-    /// The adjustments by day, which `days` includes.
-    #[serde(skip)]
-    adjustments: Option<Vec<ReportRow>>,
     /// Why the period was refused.
     #[serde(skip)]
     refusal: Option<Problem>,
@@ -133,10 +129,7 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
             best("Best artists", ReportDimension::Artist, "artist", data.artists.as_ref()),
         ];
         let free_title = sources.as_ref().map_or("Opted in", |sources| sources.free_title);
-        let panels = |report: &Report| {
-            let spent = data.adjustments.as_ref().and_then(|rows| spend::spent_by_day(report, rows, unit));
-            [spend::plays_by_day(report, free_title), spent]
-        };
+        let panels = |report: &Report| [spend::plays_by_day(report, free_title), spend::spent_by_day(report, unit)];
         let measured =
             data.lift.as_ref().filter(|lift| lift.campaigns + lift.campaigns_left_out + lift.campaigns_biased > 0);
         let page = Page {
@@ -163,7 +156,7 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
             ranked,
             lift: measured.map(figures::lift_in_words),
         };
-        page.form.finish(visit.show(owner_section(&visit, Section::Overview), &name, &page, &data))
+        page.form.finish(visit.show_live(owner_section(&visit, Section::Overview), &name, &page, &data))
     })
     .await
 }
@@ -198,8 +191,6 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, None, Some(problem)),
         days => (missing.note("the spend by day", days), missing.note("the statement", statement), None),
     };
-    let adjustments = within(PART_MAX, read_adjustments(visit, statement.as_ref(), request(false))).await;
-    let adjustments = missing.note("the adjustments", adjustments);
     let is_not_kept = matches!(tracks, Ok(None));
     let audience = missing.note("the audience", audience).flatten();
     let tracks = missing.note("the tracks", tracks).flatten();
@@ -222,26 +213,8 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
         list,
         missing,
         is_not_kept,
-        adjustments,
         refusal,
     })
-}
-
-/// The rows of the adjustments by day. They need a large report, which is read only if the statement has a charge.
-async fn read_adjustments(
-    visit: &Visit,
-    statement: Option<&Report>,
-    request: GetReportRequest,
-) -> Result<Vec<ReportRow>, Problem> {
-    let is_charge =
-        |row: &ReportRow| row.kind() == ReportRowKind::Adjustment && row.figures.is_some_and(|it| it.spent_micros > 0);
-    if !statement.is_some_and(|statement| statement.rows.iter().any(is_charge)) {
-        return Ok(Vec::new());
-    }
-    let by = vec![ReportDimension::Campaign, ReportDimension::Day];
-    let mut rows = Box::pin(read_report(visit, by, request)).await?.rows;
-    rows.retain(is_charge);
-    Ok(rows)
 }
 
 async fn read_lift(visit: &Visit, owner: &str) -> Result<GetLiftResponse, Problem> {

@@ -127,6 +127,7 @@ async fn read_accounts(visit: &Visit) -> Result<Option<ListOwnersResponse>, Prob
         search: visit.query.get("search").to_owned(),
         all_known: true,
         with_usage: true,
+        ..Default::default()
     };
     within(PART_MAX, unless_down(visit.client.list_owners(request), shard_outage(visit))).await.map(Some)
 }
@@ -296,7 +297,7 @@ fn figures(
         (true, false) => ("Final", "the amounts can no longer change".to_owned()),
         (true, true) => ("Final", "some billed plays may be lost or expired".to_owned()),
         (false, _) if summary.currency.is_empty() => {
-            ("Not final yet", "no month is final until the operator sets the currency".to_owned())
+            ("Not final yet", "no month is final until the service sets the currency".to_owned())
         }
         (false, _) if summary.final_from_ms < now_ms => (
             "Not final yet",

@@ -4,7 +4,11 @@ use std::ops::Range;
 
 use andante_api::v1::{Campaign, ReportFigures, ReportRow};
 use andante_campaign::{limits::HISTORY_HOURS, traffic::HOUR_MS};
-use andante_ui_shared::{campaign::list::progress, look::of_plan, report::Report};
+use andante_ui_shared::{
+    campaign::list::progress,
+    look::of_plan,
+    report::{Report, played_micros},
+};
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 
 use crate::{
@@ -42,7 +46,7 @@ pub(super) struct Panel {
 /// What was delivered and what was planned.
 pub(super) fn amounts(figures: &ReportFigures, unit: Unit) -> (u64, u64) {
     match unit {
-        Unit::Money(_) | Unit::Millionths(_) => (figures.spent_micros, figures.planned_micros),
+        Unit::Money(_) | Unit::Millionths(_) => (played_micros(figures), figures.planned_micros),
         Unit::Plays => (figures.goal_plays, figures.planned_plays),
     }
 }
@@ -165,15 +169,9 @@ impl Flight<'_> {
     }
 }
 
-/// The spend on the days of a report. It is `None` if nothing was planned or spent. `adjustments` has rows by day,
-/// whose charges are taken out.
-pub(super) fn spent_by_day(report: &Report, adjustments: &[ReportRow], unit: Unit) -> Option<Panel> {
+/// The spend on the days of a report. It is `None` if nothing was planned or spent.
+pub(super) fn spent_by_day(report: &Report, unit: Unit) -> Option<Panel> {
     let mut days = periods(&report.rows, &TimeZone::UTC, unit);
-    for charge in periods(adjustments, &TimeZone::UTC, unit) {
-        if let Some(day) = days.iter_mut().find(|day| day.label == charge.label) {
-            day.delivered = day.delivered.saturating_sub(charge.delivered);
-        }
-    }
     days.retain(|day| day.delivered > 0 || day.planned > 0);
     let times_ms = shown_ms(report).filter(|_| !days.is_empty())?;
     Some(bars(&Frame { times_ms, zone: &TimeZone::UTC, unit, is_daily: true }, "by day", "Day", &days))

@@ -12,6 +12,8 @@ use super::{Frame, Unit};
 const AMOUNT_STEPS: f64 = 4.0;
 /// The most steps of the axis of time. A phone shows every second label.
 const TIME_STEPS: u64 = 7;
+/// An axis of money reaches at least a cent, although the plan of a new campaign is far smaller.
+const MONEY_AXIS_MIN_MICROS: u64 = 10_000;
 const MINUTE_MS: u64 = 60_000;
 
 pub(super) struct Tick {
@@ -28,7 +30,11 @@ pub(super) fn share(times_ms: &Range<u64>, at_ms: u64) -> f64 {
 /// Returns ticks at round amounts from 0 to at least `highest`, and the amount at the top of the axis.
 pub(super) fn amounts(highest: u64, unit: Unit) -> (f64, Vec<Tick>) {
     let one = if matches!(unit, Unit::Plays) { 1.0 } else { 1e6 };
-    let highest = if highest == 0 { one } else { highest as f64 };
+    let highest = match unit {
+        _ if highest == 0 => one,
+        Unit::Money(_) => highest.max(MONEY_AXIS_MIN_MICROS) as f64,
+        _ => highest as f64,
+    };
     let least = (highest / AMOUNT_STEPS).max(1.0);
     let power = 10_f64.powf(least.log10().floor());
     let step = [1.0, 2.0, 5.0].into_iter().map(|factor| factor * power).find(|step| *step >= least);
@@ -97,6 +103,7 @@ mod tests {
             (0, Unit::Plays, "0 | 1"),
             (7, Unit::Plays, "0 | 2 | 4 | 6 | 8"),
             (3_500, Unit::Plays, "0 | 1,000 | 2,000 | 3,000 | 4,000"),
+            (70, Unit::Money(""), "0 | 0.005 | 0.010"),
             (12_000, Unit::Money(""), "0 | 0.005 | 0.010 | 0.015"),
             (300_000, Unit::Money(""), "0 | 0.1 | 0.2 | 0.3"),
             (150_000_000_000, Unit::Money(""), "0 | 50k | 100k | 150k"),

@@ -142,7 +142,10 @@ impl Hour {
         let scores = periods.iter().flat_map(|period| &period.calls).filter(|calls| calls.method == "Score");
         let summary = match scores.map(|calls| calls.p99_micros).max().unwrap_or(0) {
             0 => "There were no scores in the last hour.".to_owned(),
-            micros => format!("Throughout the last hour, 99 % of the scores took at most {} ms.", micros as f64 / 1e3),
+            micros => format!(
+                "In the last hour, the highest 99th percentile of scores was {}.",
+                super::traffic::bound(micros)
+            ),
         };
         self.chart(periods, "Milliseconds", lines.into_iter().flatten().collect(), summary)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use andante_api::v1::{
     BackupStatus, GetActivityResponse, GetClusterStatusResponse, GetFeedStatusResponse, Load, Remark, Role, ShardStatus,
 };
-use andante_base::finding::is_warning;
+use andante_base::finding::{Kind, is_warning};
 use andante_status::REBALANCE;
 use andante_ui_shared::{look::mb, status, time};
 use askama::Template;
@@ -101,7 +101,9 @@ impl<'a> Cluster<'a> {
             remarks.iter().map(|remark| Remark { text: sentence(&remark.text), ..remark.clone() }).collect()
         };
         let (warnings, notes): (Vec<_>, Vec<_>) = sentences(&status.notes).into_iter().partition(is_warning);
-        let (imbalances, notes) = notes.into_iter().partition(|note| note.command == REBALANCE);
+        let (imbalances, mut notes): (_, Vec<_>) = notes.into_iter().partition(|note| note.command == REBALANCE);
+        // The funnel shows this note itself.
+        notes.retain(|note| note.kind != Kind::FunnelIncomplete.name());
         let numbered = status.shards.iter().map(|shard| ShardRow::new(shard.shard.to_string(), shard));
         let directory = status.directory.iter().map(|directory| ShardRow::new("Directory".into(), directory));
         Self {

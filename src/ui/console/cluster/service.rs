@@ -57,12 +57,18 @@ impl Notices {
 pub(crate) struct Funnels {
     steps: Vec<String>,
     rows: Vec<(String, [String; 6])>,
+    /// Which nodes' counts are missing, if any are.
+    gaps: Option<String>,
+    surplus_reports: Option<String>,
 }
 
 impl Funnels {
     pub(crate) fn new(status: &GetClusterStatusResponse) -> Self {
         let rows = status.funnels.iter().map(status::funnel);
+        let gaps = status.notes.iter().find(|note| note.kind == Kind::FunnelIncomplete.name());
         Self {
+            gaps: gaps.map(|note| sentence(&note.text)),
+            surplus_reports: status::surplus_reports(status).map(sentence),
             steps: FUNNEL_HEADERS[1..].iter().map(|step| capitalised(step)).collect(),
             rows: rows.map(|(surface, counts)| (surface.to_owned(), counts.map(count))).collect(),
         }
@@ -71,6 +77,8 @@ impl Funnels {
 
 #[cfg(test)]
 mod tests {
+    use andante_api::v1::Funnel;
+
     use super::*;
 
     #[test]
@@ -90,5 +98,16 @@ mod tests {
             assert!(shown.contains(part), "{part} is not in {shown}");
         }
         assert!(!shown.contains("two nodes") && !shown.contains("<radio>"), "{shown}");
+    }
+
+    #[test]
+    fn the_funnel_says_what_it_lacks_and_why_reports_exceed_placements() {
+        let funnel = Funnel { placements: 5, reports: 5, ..Default::default() };
+        let mut status = GetClusterStatusResponse { funnels: vec![funnel], ..Default::default() };
+        assert!(!Funnels::new(&status).to_string().contains("<p"));
+        status.funnels[0].reports = 6;
+        status.notes.push(Kind::FunnelIncomplete.remark("it lacks `node 3`", ""));
+        let shown = Funnels::new(&status).to_string();
+        assert!(shown.contains("It lacks") && shown.contains("Reports exceed") && !shown.contains('`'), "{shown}");
     }
 }

@@ -7,6 +7,8 @@ use crate::text::count;
 
 /// The methods in the order in which they are shown, each with what its calls are named.
 const METHODS: [(&str, &str); 2] = [("Score", "scores"), ("Report", "reports")];
+/// A node does not tell longer durations apart, and reports the longest deadline for them.
+const MEASURED_MAX_MICROS: u64 = 10_000_000;
 const NO_VALUE: &str = "–";
 
 pub(super) struct Traffic {
@@ -36,7 +38,7 @@ impl Traffic {
         Self {
             rate: total.map_or_else(|| NO_VALUE.to_owned(), rate),
             rate_covers,
-            slowest: at_most(slowest.map_or(0, |(_, calls)| calls.p99_micros)),
+            slowest: bound(slowest.map_or(0, |(_, calls)| calls.p99_micros)),
             slowest_covers: match slowest {
                 Some((node, _)) if scores.len() > 1 => format!("on the slowest node, node {node}"),
                 Some((node, _)) => format!("on node {node}"),
@@ -50,7 +52,7 @@ impl Traffic {
 pub(super) fn of_node(node: &NodeStatus) -> Vec<String> {
     let line = |(method, name): (&str, &str)| {
         let calls = calls(node, method).filter(|calls| calls.count > 0)?;
-        Some(format!("{} {name}, 99\u{a0}% {}", rate(per_second(calls)), at_most(calls.p99_micros)))
+        Some(format!("{} {name}, p99 {}", rate(per_second(calls)), bound(calls.p99_micros)))
     };
     let failed = Some(node.calls.iter().map(|calls| calls.failed).sum()).filter(|failed| *failed > 0);
     let failed = failed.map(|failed| format!("{} failed in {}", count(failed), roughly(node.calls[0].window_ms)));
@@ -79,12 +81,13 @@ fn rate(per_second: f64) -> String {
     }
 }
 
-/// The upper bound of a duration. It is 0 if there was no call.
-fn at_most(micros: u64) -> String {
+/// The bound of a duration. It is 0 if there was no call.
+pub(super) fn bound(micros: u64) -> String {
     match micros {
         0 => NO_VALUE.to_owned(),
         1..1_000_000 => format!("≤\u{a0}{}\u{a0}ms", micros as f64 / 1e3),
-        _ => format!("≤\u{a0}{}\u{a0}s", micros as f64 / 1e6),
+        1_000_000..=MEASURED_MAX_MICROS => format!("≤\u{a0}{}\u{a0}s", micros as f64 / 1e6),
+        _ => format!(">\u{a0}{}\u{a0}s", MEASURED_MAX_MICROS / 1_000_000),
     }
 }
 
@@ -105,7 +108,7 @@ mod tests {
         assert_eq!([traffic.slowest, traffic.slowest_covers], ["≤\u{a0}5\u{a0}ms", "on the slowest node, node 2"]);
         assert_eq!(
             of_node(&node(1, 10_000, 12_000, 2_000)),
-            ["1,200 scores, 99\u{a0}% ≤\u{a0}2\u{a0}ms", "1 failed in 10 s"]
+            ["1,200 scores, p99 ≤\u{a0}2\u{a0}ms", "1 failed in 10 s"]
         );
         assert_eq!(of_node(&NodeStatus::default()), ["–"]);
     }
@@ -113,6 +116,7 @@ mod tests {
     #[test]
     fn no_figures_are_not_shown_as_no_traffic_and_little_traffic_not_as_none() {
         assert_eq!(Traffic::new(&[NodeStatus::default()]).rate, "–");
+        assert_eq!([10_000_000, 600_000_000].map(bound), ["≤\u{a0}10\u{a0}s", ">\u{a0}10\u{a0}s"]);
         assert_eq!([0.0, 0.001, 2.54, 9.97].map(rate), ["0", "<\u{a0}0.1", "2.5", "10"]);
     }
 }

@@ -96,20 +96,13 @@ pub(crate) struct Message {
 
 impl Message {
     pub(crate) fn new(message: &str) -> Self {
-        let message = in_form(message);
-        let (plain, technical) = words::split_remedy(&message);
+        let (plain, technical) = words::split_remedy(message);
         Self { input: "", plain: sentence(plain), technical: sentence(technical) }
     }
 
     pub(crate) fn all(messages: &[String]) -> Vec<Self> {
         messages.iter().map(|message| Self::new(message)).collect()
     }
-}
-
-/// A message with quotation marks in place of the backticks that a terminal shows, and without the micros that follow an
-/// amount for programmers.
-pub(crate) fn in_form(message: &str) -> String {
-    words::without_micros(message).replace('`', "\"")
 }
 
 /// The list of errors above a form. It gets the focus, and links to the inputs.

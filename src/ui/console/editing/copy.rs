@@ -28,16 +28,22 @@ pub(super) async fn show(visit: Visit) -> Answer {
     refuse_opt_in(&campaign)?;
     let is_over = matches!(campaign.state(), CampaignState::Ended | CampaignState::Deleting);
     let spec = campaign.spec.unwrap_or_default();
-    let mut title = if spec.display_name.is_empty() { spec.name.clone() } else { spec.display_name.clone() };
-    for _ in 0..NAMES_MAX {
-        title = next_title(&title);
-        if visit.campaign(&id_of(&title)).await.is_err() {
-            break;
-        }
-    }
+    let title = if spec.display_name.is_empty() { &spec.name } else { &spec.display_name };
+    let title = free_title(&visit, next_title(title)).await;
     let context = context(&visit, &spec.owner).await;
     let draft = copy(&spec, &title, is_over, context);
     Box::pin(inputs::show(&visit, &draft, context, Errors::default(), Wanted::All)).await
+}
+
+/// This title, or the first later one whose id no campaign has.
+pub(super) async fn free_title(visit: &Visit, mut title: String) -> String {
+    for _ in 0..NAMES_MAX {
+        if title.is_empty() || visit.campaign(&id_of(&title)).await.is_err() {
+            break;
+        }
+        title = next_title(&title);
+    }
+    title
 }
 
 /// `Spring (2)` for `Spring`, and `Spring (3)` for `Spring (2)`. A year in brackets stays.

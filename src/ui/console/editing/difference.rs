@@ -9,7 +9,7 @@ use andante_ui_shared::opt_in;
 use askama::Template;
 
 use super::{
-    control::{Message, in_form},
+    control::Message,
     forecast::Panel,
     tracks,
     words::{self, counted},
@@ -82,7 +82,7 @@ impl Difference {
             tracks: tracks::entries(&ids, known.as_deref()).into_iter().zip(listed).map(row).collect(),
             changed_count: difference.changed_count,
             refused: refused
-                .map(|one| [(one.index + 1).to_string(), one.track.clone(), in_form(&one.reason)])
+                .map(|one| [(one.index + 1).to_string(), one.track.clone(), text::plain(&one.reason)])
                 .collect(),
             refused_total: difference.refused_total,
         }

@@ -384,7 +384,7 @@ fn parse_one(
     let sign = read_setting(setting, typed, context.origin_ms, spec)?;
     let currency = context.currency;
     if let Some(sign) = sign.filter(|sign| !currency.is_empty() && !may_be_same(sign, currency)) {
-        return Err(format!("the amount is in {sign}, but the cluster's currency is {currency}"));
+        return Err(format!("the amount is in {sign}, but the service's currency is {currency}"));
     }
     tidy(spec).map_err(|(_, why)| {
         // The next setting must not fail for the same reason.

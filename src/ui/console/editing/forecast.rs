@@ -14,7 +14,7 @@ use andante_ui_shared::{
 use askama::Template;
 
 use super::{
-    control::{Message, in_form},
+    control::Message,
     draft::{Context, Draft},
     tracks,
     words::{self, counted},
@@ -49,7 +49,7 @@ pub(super) struct Panel {
 
 impl Panel {
     fn saying(note: &str) -> Self {
-        Self { notes: vec![text::sentence(&in_form(note))], ..Self::default() }
+        Self { notes: vec![text::sentence(note)], ..Self::default() }
     }
 
     fn failed(problem: &Problem) -> Self {

@@ -43,7 +43,8 @@ pub(super) async fn new(visit: Visit) -> Answer {
     let context = context(&visit, owner).await;
     let mut draft = Draft::suggested(owner, context);
     draft.set_tracks(visit.query.get("track").lines().map(str::to_owned).collect());
-    draft.typed = draft.typed.with("find", visit.query.get("find")).with("display-name", visit.query.get("title"));
+    let title = Box::pin(super::copy::free_title(&visit, visit.query.get("title").to_owned())).await;
+    draft.typed = draft.typed.with("find", visit.query.get("find")).with("display-name", &title);
     Box::pin(inputs::show(&visit, &draft, context, Errors::default(), Wanted::Fresh)).await
 }
 
@@ -145,7 +146,7 @@ async fn proceed(visit: &Visit, form: &Fields, mut draft: Draft, current: Option
                 return Err(failure.into());
             }
             let why = Problem::from(failure).text();
-            errors.add("", &format!("the cluster did not confirm the change. It is safe to try again.\n{why}"));
+            errors.add("", &format!("the service did not confirm the change. It is safe to try again.\n{why}"));
         }
         Err(failure) => return refuse(visit, &draft, errors_of(failure)?).await,
     }
@@ -279,7 +280,7 @@ fn errors_of(failure: Failure) -> Result<Errors, Problem> {
         }
         _ if failure.exit == UNAVAILABLE => {
             let why = Problem::from(failure).text();
-            errors.add("", &format!("nothing was changed, because the cluster did not answer. Try again.\n{why}"));
+            errors.add("", &format!("nothing was changed, because the service did not answer. Try again.\n{why}"));
         }
         _ if errors.is_empty() => errors.add("", &failure.worded(&wording).to_string()),
         _ => {}

@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    control::{Control, Errors, Input, Message, in_form},
+    control::{Control, Errors, Input, Message},
     difference::{Difference, LISTED_MAX, obstacle},
     require,
     upload::sent::File,
@@ -109,10 +109,10 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
             Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
                 return Err(failure.into());
             }
-            Err(failure) if failure.violations().is_empty() => errors.add("", &in_form(failure.message())),
+            Err(failure) if failure.violations().is_empty() => errors.add("", failure.message()),
             Err(failure) => failure.violations().iter().for_each(|(field, why)| {
                 let input = ["owner", "markets", "surfaces"].into_iter().find(|input| input == field);
-                errors.add(input.unwrap_or_default(), &in_form(&format!("{}: {why}", field.replace('_', " "))));
+                errors.add(input.unwrap_or_default(), &format!("{}: {why}", field.replace('_', " ")));
             }),
         },
     }

@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    control::{Control, Errors, Message, in_form},
+    control::{Control, Errors, Message},
     require,
     upload::sent::File,
 };
@@ -109,7 +109,7 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
             Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
                 return Err(failure.into());
             }
-            Err(failure) => errors.add("", &in_form(failure.message())),
+            Err(failure) => errors.add("", failure.message()),
         },
     }
     if visit.query.wants_json() && outcome.is_none() {

@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use self::sent::{FILE_BYTES_MAX, File, Sent, arguments, fingerprint};
 use super::{
     campaign_link,
-    control::{Control, Errors, Input, Message, in_form},
+    control::{Control, Errors, Input, Message},
     forecast::Panel,
     places, require, words,
 };
@@ -121,7 +121,7 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
     match (&sent.file, sent.options()) {
         _ if sent.is_too_large => {
             let limit = FILE_BYTES_MAX >> 20;
-            errors.add("file", &in_form(&format!("the file is larger than {limit} MiB. {USE_THE_COMMAND}")));
+            errors.add("file", &format!("the file is larger than {limit} MiB. {USE_THE_COMMAND}"));
         }
         (None, _) => errors.add("file", "choose a file"),
         (_, Err((input, why))) => errors.add(input, &why),
@@ -131,7 +131,7 @@ pub(super) async fn send(mut visit: Visit, sent: Sent) -> Answer {
                 Err(failure) if visit.query.wants_json() || failure.code() == Some("UNAUTHENTICATED") => {
                     return Err(failure.into());
                 }
-                Err(failure) => failure.to_string().lines().for_each(|line| errors.add("", &in_form(line.trim()))),
+                Err(failure) => failure.to_string().lines().for_each(|line| errors.add("", line.trim())),
             }
         }
     }
@@ -226,7 +226,7 @@ async fn import(
             let panel = forecast.as_ref().filter(|_| matches!(tone, "ok" | "info"));
             let forecast = panel.and_then(|panel| panel.of_row(name, &visit.info.currency));
             let name = shortened(name).into_owned();
-            let text = in_form(&text);
+            let text = text::plain(&text);
             Row { line, name, link: link.unwrap_or_default(), verdict, tone, text, forecast }
         }));
     }
@@ -380,7 +380,7 @@ mod tests {
     async fn a_file_is_read_from_memory_and_its_errors_name_the_inputs_of_the_form() {
         let read = async |content: String| {
             let file = File { title: "-".into(), bytes: content.into_bytes() };
-            read(file, Options::default(), 1_000, ()).await.map_err(|error| in_form(&error.to_string()))
+            read(file, Options::default(), 1_000, ()).await.map_err(|error| text::plain(&error.to_string()))
         };
         assert_eq!(read("name,end\na,+1s\n".into()).await.unwrap().0[0].spec.end_ms, 2_000);
         for (content, expected) in [

@@ -24,7 +24,7 @@ pub(super) const PAGE_BYTES: usize = 3 << 20;
 /// What a page token begins with, because the artist of a page's last entry can be empty.
 const AFTER: &str = "after:";
 
-pub(super) const NO_LIMIT: &str = "opt-ins need a limit on listener cost, and the cluster has none";
+pub(super) const NO_LIMIT: &str = "opt-ins need a limit on listener cost, and none is set";
 
 /// Whether any surface has a limit on its listener cost.
 pub(super) fn has_cost_limit(management: &Management) -> bool {

@@ -10,13 +10,16 @@ use andante_base::{
 };
 use andante_files::value::fold;
 use andante_macros::boxed;
-use andante_rules::credit::Credit as _;
+use andante_rules::{
+    account::{Edit, payment_key},
+    credit::Credit as _,
+};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
 use super::{described, page_size, read_directory, usage};
 use crate::{
-    Management, OPTIONAL_WAIT,
+    Management, OPTIONAL_WAIT, SHARDS_AT_ONCE,
     requests::{admission::record, error::ApiError},
     shard_client::part_of,
 };
@@ -41,6 +44,10 @@ pub async fn list(
     let mut page = candidates(management, &request, size + 1, deadline).await;
     let has_more = page.len() > size;
     page.truncate(size);
+    let last_name = page.last().map(|last| last.name.clone());
+    if !request.payment_reference.is_empty() {
+        page = payers(management, page, &request.payment_reference, deadline).await?;
+    }
 
     let defaults = record(management, DEFAULTS);
     let mut response = v1::ListOwnersResponse { defaults: Some(super::defaults(management)), ..Default::default() };
@@ -58,10 +65,32 @@ pub async fn list(
         response.owners.push(described(management, record, &defaults));
     }
     response.usages = stream::iter(counts).buffer_unordered(COUNTED_AT_ONCE).try_collect().await?;
-    if let Some(last) = response.owners.last().filter(|_| has_more) {
-        response.next_page_token = last.name.clone();
+    if has_more {
+        response.next_page_token = last_name.unwrap_or_default();
     }
     Ok(response)
+}
+
+/// Those of these owners that have a payment with this reference. A cancelled payment does not count.
+async fn payers(
+    management: &Management,
+    mut records: Vec<OwnerRecord>,
+    reference: &str,
+    deadline: Instant,
+) -> Result<Vec<OwnerRecord>, ApiError> {
+    let key = Some(payment_key(reference));
+    records.retain(|record| record.paid_micros > 0);
+    let reads: Vec<_> =
+        records.iter().map(|record| Box::pin(management.accounts.account(&record.name, key, deadline))).collect();
+    let accounts: Vec<_> = stream::iter(reads).buffered(SHARDS_AT_ONCE).try_collect().await?;
+    let mut payers = Vec::new();
+    for (record, (_, earlier)) in records.into_iter().zip(accounts) {
+        let payment = Edit { earlier, ..Edit::default() };
+        if payment.paid_micros() > 0 {
+            payers.push(record);
+        }
+    }
+    Ok(payers)
 }
 
 async fn count(

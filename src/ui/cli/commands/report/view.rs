@@ -4,7 +4,10 @@ use andante_api::v1::{Audience, ReportDimension, ReportFigures, ReportRow, Repor
 use andante_ui_shared::{
     audience, json,
     look::{self, in_line},
-    report::{Report, adjustment_title, due_micros, group, opt_in_title, pace, remarks, signed, statement_figures},
+    report::{
+        Report, adjustment_title, due_micros, group, opt_in_title, pace, played_micros, remarks, signed,
+        statement_figures,
+    },
     time,
 };
 
@@ -52,7 +55,7 @@ const COLUMNS: [Column; 16] = [
     Column {
         title: "of plan",
         is_needed: |f| f.planned_micros > 0,
-        cell: |f, _| look::against_plan(f.spent_micros, f.planned_micros, pace(f)),
+        cell: |f, _| look::against_plan(played_micros(f), f.planned_micros, pace(f)),
     },
     BILLED,
     REVERSED,

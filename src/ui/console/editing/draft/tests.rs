@@ -139,7 +139,7 @@ fn a_new_campaign_has_money_or_a_goal() {
 fn each_error_stands_at_its_input_in_the_words_of_the_form() {
     for (name, text, expected) in [
         ("budget", "5,000", "Budget: \"5,000\" could mean 5 or 5000"),
-        ("budget", "$5", "the cluster's currency is EUR"),
+        ("budget", "$5", "the service's currency is EUR"),
         ("price", "", "required without a goal in plays"),
         ("owner", "", "Owner: this is required."),
         ("display-name", "", "Name: this is required."),
