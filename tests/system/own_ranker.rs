@@ -59,7 +59,8 @@ fn ranker_of_the_guide(python: &Path) -> Command {
 #[test]
 fn the_ranker_of_the_guide_passes() {
     let Some(python) = or_skip("own_ranker", install()) else { return };
-    assert_passes(&ranker_of_the_guide(&python), 1);
+    let (mistakes, verdict) = check(&ranker_of_the_guide(&python), 1);
+    assert!(mistakes.is_empty() && verdict["warnings"] == Value::Array(Vec::new()), "{verdict}");
 }
 
 #[test]
