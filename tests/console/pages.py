@@ -390,11 +390,13 @@ class Console(unittest.TestCase):
         texts = self.check_all_pages(tab)
         self.assertRegex(texts["/cluster"], r"(?i)node \d.* (not answer|down|unreachable)")
         self.assertIn("ep-", texts["/campaigns"])
+        # The nodes get their numbers in the order in which they have joined.
+        down = "node 2" if "node 2 does not answer" in texts["/overview"] else "node 3"
         for path in ("/overview", "/cluster"):
-            self.assertRegex(texts[path], r"These figures are partial.* node 3")
+            self.assertRegex(texts[path], f"These figures are partial.* {down}")
         self.assertNotIn("is waiting", texts["/shard"])
-        tab.page.goto("/operations/preview?kind=drain&node=2")
-        self.assertIn("start node 3 first", tab.text())
+        tab.page.goto("/operations/preview?kind=drain&node=1")
+        self.assertIn(f"start {down} first", tab.text())
 
     def test_9_the_browser_has_used_every_route(self) -> None:
         self.assertEqual(set(os.environ["CONSOLE_ROUTES"].split(",")) - used_routes, set())
