@@ -41,7 +41,7 @@ use axum::{
         StatusCode,
         header::{CONTENT_DISPOSITION, CONTENT_TYPE},
     },
-    response::{IntoResponse as _, Response},
+    response::{IntoResponse, Response},
     routing::{get, post},
 };
 
@@ -126,7 +126,7 @@ fn dialect(visit: &Visit) -> Dialect {
 }
 
 /// A download whose name is made from these parts.
-fn csv_file(parts: &[&str], text: String) -> Response {
+fn csv_file(parts: &[&str], text: impl IntoResponse) -> Response {
     let headers = [(CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()), (CONTENT_DISPOSITION, csv_attachment(parts))];
     (headers, text).into_response()
 }

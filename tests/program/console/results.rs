@@ -133,3 +133,15 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
     assert!(account.contains(&format!("It has the id {id}")) && account.contains("iTunes"), "{account}");
     assert!(seller.get("/owners?order=debt").body.contains("/owners?order=debt&"));
 }
+
+#[test]
+fn an_export_has_the_campaigns_of_every_page() {
+    let node = Guarded::start();
+    let sheet = node.cluster.dir().join("sheet.csv");
+    let mut campaigns = "name,owner,tracks,end,budget,price\n".to_owned();
+    campaigns.extend((0..1_001).map(|number| format!("c{number},fjord,t{number},+2h,5.00,0.02\n")));
+    std::fs::write(&sheet, campaigns).expect("the folder can be written");
+    node.run(&format!("campaign import {}", sheet.display()));
+    let export = node.log_in(&node.operator).get("/campaigns/export").body;
+    assert_eq!(export.lines().filter(|line| line.contains(",fjord,")).count(), 1_001);
+}

@@ -1,6 +1,7 @@
 //! Reads campaigns page by page, and shows them as a table or as the list of those that need attention.
 
 use andante_api::v1::{Campaign, CampaignOrder, ListCampaignsRequest, ListTotals};
+use andante_client::{CallError, Client};
 use andante_ui_shared::campaign::list::PAGE_SIZE;
 use askama::Template;
 use serde::Serialize;
@@ -207,9 +208,9 @@ impl Whole {
         Self(Some(ListCampaignsRequest { page_size: PAGE_SIZE, ..filters }))
     }
 
-    pub(super) async fn next(&mut self, visit: &Visit) -> Result<Option<Vec<Campaign>>, Problem> {
+    pub(super) async fn next(&mut self, client: &Client) -> Result<Option<Vec<Campaign>>, CallError> {
         let Some(request) = self.0.take() else { return Ok(None) };
-        let page = visit.client.list_campaigns(request.clone()).await?;
+        let page = client.list_campaigns(request.clone()).await?;
         if !page.next_page_token.is_empty() {
             self.0 = Some(ListCampaignsRequest { page_token: page.next_page_token, ..request });
         }

@@ -5,8 +5,12 @@ use std::collections::BTreeSet;
 use andante_api::v1::{
     Campaign, CampaignPhase, CampaignState, DeleteCampaignRequest, PauseCampaignRequest, ResumeCampaignRequest, Role,
 };
-use andante_client::Client;
-use andante_ui_shared::{campaign::bulk, failure::Failure, output::Output};
+use andante_client::{CallError, Client};
+use andante_ui_shared::{
+    campaign::{bulk, lock},
+    failure::Failure,
+    output::Output,
+};
 use askama::Template;
 use axum::http::StatusCode;
 use serde::Serialize;
@@ -43,6 +47,14 @@ impl Switch {
             Self::Resume => phase == CampaignPhase::Paused,
             Self::Delete => matches!(phase, CampaignPhase::Finished | CampaignPhase::Ended),
         }
+    }
+
+    /// Whether a pause by the service keeps the visitor from making this change.
+    async fn is_barred(self, visit: &Visit, campaign: &Campaign) -> Result<bool, CallError> {
+        if self == Self::Pause || !is_label(&visit.info) {
+            return Ok(false);
+        }
+        lock::is_locked_for_caller(&visit.client, campaign).await
     }
 
     /// The verb, its participle and the form's address.
@@ -117,6 +129,10 @@ pub(super) async fn send(visit: Visit, form: Fields, switch: Switch) -> Answer {
     for (name, result) in results {
         let link = link("/campaign", &[("name", &name)]);
         match result {
+            Ok(campaign) if !is_done && Box::pin(switch.is_barred(&visit, &campaign)).await? => {
+                let remark = "The music service has paused it, so only the service can resume or delete it.".to_owned();
+                left_out.push(Entry { name, title: Row::new(&campaign, "").title, link, remark });
+            }
             Ok(campaign) => {
                 let title = Row::new(&campaign, "").title;
                 let list = if is_done || switch.applies_in(campaign.phase()) { &mut campaigns } else { &mut left_out };
@@ -202,7 +218,7 @@ async fn of_filters(visit: &Visit, switch: Switch) -> Result<Results, Problem> {
     }
     let mut whole = Whole::new(request);
     let mut results = Results::new();
-    while let Some(page) = whole.next(visit).await? {
+    while let Some(page) = whole.next(&visit.client).await? {
         for campaign in page {
             if let Some(spec) = campaign.spec.as_ref().filter(|_| switch.applies_in(campaign.phase())) {
                 results.push((spec.name.clone(), Ok(campaign)));
