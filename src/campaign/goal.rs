@@ -89,6 +89,22 @@ impl GoalKind {
 }
 
 impl Spec {
+    /// A copy without the tracks, which are most of its size.
+    pub fn without_tracks(&self) -> Self {
+        Self {
+            name: self.name.clone(),
+            owner: self.owner.clone(),
+            labels: self.labels.clone(),
+            tracks: Vec::new(),
+            surfaces: self.surfaces.clone(),
+            markets: self.markets.clone(),
+            time_zone: self.time_zone.clone(),
+            display_name: self.display_name.clone(),
+            opt_in: self.opt_in.clone(),
+            ..*self
+        }
+    }
+
     /// What the campaign aims at.
     #[inline]
     pub fn goal(&self) -> Goal {

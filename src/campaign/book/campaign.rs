@@ -233,6 +233,10 @@ impl CampaignState {
         proto::Campaign { spec: Some((*self.spec).clone()), ..self.common_fields() }
     }
 
+    pub(super) fn to_proto_without_tracks(&self) -> proto::Campaign {
+        proto::Campaign { spec: Some(self.spec.without_tracks()), ..self.common_fields() }
+    }
+
     /// Returns its ledger record. The settings and the pacing state have records of their own.
     pub(super) fn to_record(&self) -> proto::Campaign {
         proto::Campaign {

@@ -50,6 +50,14 @@ impl StoredHistory {
         (read(state.as_deref(), &self.records).expect(CHECKED), state)
     }
 
+    /// Like [`Self::read`], but the history may lack the campaign's tracks. Copying their ids would be much of the work of
+    /// a report that names no track.
+    pub fn read_without_tracks(&self) -> (History, Option<Arc<CampaignState>>) {
+        let state = self.state();
+        let present = state.as_deref().map(CampaignState::to_proto_without_tracks);
+        (read_with(present, &self.records).expect(CHECKED), state)
+    }
+
     /// The present or the last state of the campaign, without its history.
     pub fn campaign(&self) -> Campaign {
         self.state().map_or_else(|| removed(&self.records).expect(CHECKED), |state| state.to_proto())
@@ -82,9 +90,13 @@ impl StoredHistory {
 
 /// Decodes the history of a campaign. Without a `state`, the records must belong to a removed campaign.
 pub(super) fn read(state: Option<&CampaignState>, records: &Records) -> Result<History, String> {
+    read_with(state.map(CampaignState::to_proto), records)
+}
+
+fn read_with(present: Option<Campaign>, records: &Records) -> Result<History, String> {
     let mut past: PastHistory = records.decode(Section::Past)?;
-    let campaign = match (state, past.removed.take()) {
-        (Some(state), None) => state.to_proto(),
+    let campaign = match (present, past.removed.take()) {
+        (Some(present), None) => present,
         (None, Some(removed)) => removed,
         _ => return Err("its history must have its final state exactly if it was removed".into()),
     };

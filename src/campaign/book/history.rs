@@ -147,7 +147,8 @@ impl History {
 
     /// The totals by track, surface, market or arm.
     pub fn totals(&self, dimension: Dimension) -> Vec<(Member, Tally)> {
-        let tracks = if dimension == Dimension::Track { self.tracks() } else { BTreeMap::new() };
+        let has_tracks = dimension == Dimension::Track && self.rows.of(dimension).next().is_some();
+        let tracks = if has_tracks { self.tracks() } else { BTreeMap::new() };
         let member = |key: RowKey| {
             let name = match (dimension, key.id()) {
                 (_, OTHER) => return Member::Other,

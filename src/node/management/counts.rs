@@ -78,13 +78,13 @@ impl Management {
             let Some(spec) = &view.campaign.spec else { return };
             record.add_spelling(&spec.owner);
             if with_money {
-                // The lists are what makes a campaign large.
-                let spec = Some(Spec { tracks: Vec::new(), ..spec.clone() });
+                let Campaign { state, settled_micros, .. } = *view.campaign;
+                // The open budget depends on nothing else, and the lists would make a campaign large.
                 campaigns.push(Campaign {
-                    spec,
-                    requests: Vec::new(),
-                    bars: Vec::new(),
-                    ..Campaign::clone(&view.campaign)
+                    spec: Some(spec.without_tracks()),
+                    state,
+                    settled_micros,
+                    ..Campaign::default()
                 });
             }
         })

@@ -43,7 +43,8 @@ type Group = (String, String, ReportRowKind, String);
 /// The rows of a report so far.
 #[derive(Default)]
 pub struct Report {
-    rows: BTreeMap<Group, Sum>,
+    /// A map moves its values when it grows, so these large ones are boxed.
+    rows: BTreeMap<Group, Box<Sum>>,
     /// The rows by owner and day, which many campaigns share. They get their keys as text only at the end.
     days: BTreeMap<String, BTreeMap<u32, ReportFigures>>,
     /// The totals by track that wait for the register.
@@ -245,7 +246,7 @@ impl Report {
     }
 
     fn add_row(&mut self, group: Group, added: Sum) {
-        let sum = self.rows.entry(group).or_insert_with(|| Sum { deleted: true, ..Sum::default() });
+        let sum = self.rows.entry(group).or_insert_with(|| Box::new(Sum { deleted: true, ..Sum::default() }));
         sum.display_name = added.display_name;
         sum.deleted &= added.deleted;
         // Only some campaigns may know the artist, and the order of the parts must not matter.
@@ -264,7 +265,7 @@ impl Report {
                 self.add_row(group, Sum { figures, ..Sum::default() });
             }
         }
-        let row = |((owner, campaign, kind, key), sum): (Group, Sum)| ReportRow {
+        let row = |((owner, campaign, kind, key), sum): (Group, Box<Sum>)| ReportRow {
             opt_in: campaign == OPT_IN,
             owner,
             campaign,
@@ -335,9 +336,9 @@ impl Report {
             let ends_group = !is_ranked
                 || unranked.peek().is_none_or(|next| (&next.owner, &next.campaign) != (&row.owner, &row.campaign));
             let rank = (row.kind() != ReportRowKind::Named, Reverse(figures.billed + figures.goal_plays));
-            ranked.insert((rank, ranked.len()), row);
+            ranked.insert((rank, ranked.len()), Box::new(row));
             while ends_group && let Some((_, row)) = ranked.pop_first() {
-                rows.push(row);
+                rows.push(*row);
                 checkpoint().await;
             }
         }
