@@ -112,17 +112,27 @@ pub fn doubtful_mark(text: &str) -> Option<char> {
 
 /// A text for comparisons in which case, accents and apostrophes do not matter. `Björk’s` becomes `bjorks`.
 pub fn fold(text: &str) -> String {
-    if text.is_ascii() {
-        return text.to_ascii_lowercase().replace('\'', "");
-    }
     let mut folded = String::with_capacity(text.len());
-    for c in text.nfkd().flat_map(char::to_lowercase) {
+    // Decomposing is slow, and most words of a text with an accent have none.
+    for word in text.split_inclusive(' ') {
+        if word.is_ascii() && !word.contains('\'') {
+            folded += word;
+        } else {
+            fold_word(word, &mut folded);
+        }
+    }
+    folded.make_ascii_lowercase();
+    folded
+}
+
+fn fold_word(word: &str, folded: &mut String) {
+    for c in word.nfkd().flat_map(char::to_lowercase) {
         match c {
             _ if is_combining_mark(c) && is_accent(c, folded.chars().next_back().unwrap_or(' ')) => {}
             '\'' | '’' => {}
-            'ß' => folded += "ss",
-            'æ' => folded += "ae",
-            'œ' => folded += "oe",
+            'ß' => folded.push_str("ss"),
+            'æ' => folded.push_str("ae"),
+            'œ' => folded.push_str("oe"),
             'ø' => folded.push('o'),
             'ł' => folded.push('l'),
             'đ' | 'ð' => folded.push('d'),
@@ -131,7 +141,6 @@ pub fn fold(text: &str) -> String {
             _ => folded.push(c),
         }
     }
-    folded
 }
 
 /// Whether people leave this mark out when they type. In most other scripts, a mark is a vowel or changes a consonant.
