@@ -18,6 +18,7 @@ use andante_campaign::{
     proto::{Spec, Update},
     version::Version,
 };
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
 
@@ -161,7 +162,7 @@ fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_ha
     })
 }
 
-/// The position of each track's carrier in one month.
+/// The position of each named track's carrier in one month.
 type Homes = BTreeMap<String, usize>;
 
 /// Finds names for new carriers.
@@ -205,10 +206,11 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Removes the tracks that a month loses, and returns where the others are.
+    /// Removes the tracks that a month loses, and returns where the named tracks that stay are.
     async fn remove(&mut self, month: usize) -> Homes {
         let change = self.change;
         let mut homes = Homes::new();
+        let mut seen: BTreeSet<u128> = BTreeSet::new();
         for (at, carrier) in self.after.carriers.iter_mut().enumerate() {
             checkpoint().await;
             let is_named = change.removes_all || change.artists.contains(&carrier.artist);
@@ -219,7 +221,13 @@ impl<'a> Draft<'a> {
                     SelectionAction::Add | SelectionAction::Unspecified => true,
                 };
                 // A backup reads its shards at different moments, so it can have a moving track twice.
-                stays && *homes.entry(track.clone()).or_insert(at) == at
+                if !stays || !seen.insert(xxh3_128(track.as_bytes())) {
+                    return false;
+                }
+                if change.tracks.contains_key(track) {
+                    homes.insert(track.clone(), at);
+                }
+                true
             });
         }
         homes
