@@ -95,7 +95,7 @@ class Outages(unittest.TestCase):
             "/campaigns": ["Shard 0 did not answer, so its campaigns are missing"],
             "/campaign?name=spring": ["no leader is known.", "Try again"],
             "/owners": ["The spend by owner could not be read. Shard 0 did not answer."],
-            "/owner?name=northlight": ["the statement, the audience, the tracks", "Shard 0 did not answer."],
+            "/owner?name=northlight": ["the statement, the tracks", "Shard 0 did not answer."],
             "/owner/statements?name=northlight": ["The statement could not be read. Shard 0 did not answer."],
             "/operations": ["The operations could not be read."],
             OPERATION_PAGE: [NO_DIRECTORY, "Try again"],

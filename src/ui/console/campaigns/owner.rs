@@ -43,9 +43,9 @@ struct Data {
     statement: Option<Report>,
     /// The total of the days with which the period is compared.
     before: Option<Report>,
-    /// By campaign. Like the tracks and the artists, it is also null if it is not kept for the period.
-    audience: Option<Report>,
+    /// Like the artists, it is also null if it is not kept for the period.
     tracks: Option<Report>,
+    /// Its summary has the audience of all campaigns.
     artists: Option<Report>,
     lift: Option<GetLiftResponse>,
     attention: Option<Listed>,
@@ -173,11 +173,10 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
         let Some(period) = earlier else { return Ok(None) };
         read_report(visit, Vec::new(), GetReportRequest { period, ..request(false) }).await.map(Some)
     };
-    let (before, days, statement, audience, tracks, artists, lift, attention, list) = tokio::join!(
+    let (before, days, statement, tracks, artists, lift, attention, list) = tokio::join!(
         within(PART_MAX, before),
         within(PART_MAX, read_report(visit, vec![ReportDimension::Day], request(false))),
         within(PART_MAX, read_report(visit, report::STATEMENT.into(), request(false))),
-        within(PART_MAX, read_if_kept(visit, vec![ReportDimension::Campaign], request(true))),
         within(PART_MAX, read_if_kept(visit, vec![ReportDimension::Track], request(false))),
         within(PART_MAX, read_if_kept(visit, vec![ReportDimension::Artist], request(true))),
         within(PART_MAX, read_lift(visit, name)),
@@ -192,7 +191,6 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
         days => (missing.note("the spend by day", days), missing.note("the statement", statement), None),
     };
     let is_not_kept = matches!(tracks, Ok(None));
-    let audience = missing.note("the audience", audience).flatten();
     let tracks = missing.note("the tracks", tracks).flatten();
     let artists = missing.note("the artists", artists).flatten();
     let lift = missing.note("the lift", lift);
@@ -201,20 +199,7 @@ async fn read(visit: &Visit, name: &str) -> Result<Data, Problem> {
     let list = missing.note("the campaigns", list);
     let mut missing = missing.into_messages();
     missing.extend(list.iter().chain(&attention).find_map(|listed| listed.missing(visit)));
-    Ok(Data {
-        days,
-        statement,
-        before,
-        audience,
-        tracks,
-        artists,
-        lift,
-        attention,
-        list,
-        missing,
-        is_not_kept,
-        refusal,
-    })
+    Ok(Data { days, statement, before, tracks, artists, lift, attention, list, missing, is_not_kept, refusal })
 }
 
 async fn read_lift(visit: &Visit, owner: &str) -> Result<GetLiftResponse, Problem> {
@@ -226,7 +211,7 @@ async fn read_lift(visit: &Visit, owner: &str) -> Result<GetLiftResponse, Proble
 fn key_figures(report: &Report, data: &Data) -> Vec<Figure> {
     let total = report.summary.total.unwrap_or_default();
     let amounts = statement::amounts(report);
-    let audience = data.audience.as_ref().and_then(|report| report.summary.audience);
+    let audience = data.artists.as_ref().and_then(|report| report.summary.audience);
     let mut all = figures::reach([total.streams, total.skips, total.saves], audience);
     all.push(("Amount due", amounts.show(due_micros(&total)), String::new()));
     if let Some(before) = data.before.as_ref().and_then(|report| report.summary.total) {
