@@ -115,15 +115,19 @@ class Bench:
 
     def play(self, client: Client) -> None:
         """Asks for slates, which forecasts need, and writes a play log in which one row in twenty is promoted."""
-        with (self.folder / "plays.csv").open("w") as log:
+
+        def ask(seed: float) -> str:
+            chance = random.Random(seed)
+            relevances = {track: chance.uniform(0.95, 1) for track in chance.sample(self.tracks, 50)}
+            relevances |= {f"organic-{number}": 1.0 for number in range(50)}
+            who = {"listener_id": f"listener-{seed}", "surface": "radio", "market": "SE"}
+            placements = client.build_slate(relevances, 50, deadline_s=5, **who).placements.values()
+            tokens = [base64.b64encode(placement.token).decode() for placement in placements]
+            return "".join(f"{token},STREAM,187000,true\n" for token in tokens + 19 * len(tokens) * [""])
+
+        with (self.folder / "plays.csv").open("w") as log, ThreadPoolExecutor(8) as threads:
             log.write("token,kind,stream_ms,last\n")
-            for _ in range(SLATES * self.scale):
-                relevances = {track: self.chance.uniform(0.95, 1) for track in self.chance.sample(self.tracks, 50)}
-                relevances |= {f"organic-{number}": 1.0 for number in range(50)}
-                who = {"listener_id": f"listener-{self.chance.random()}", "surface": "radio", "market": "SE"}
-                for placement in client.build_slate(relevances, 50, deadline_s=5, **who).placements.values():
-                    log.write(f"{base64.b64encode(placement.token).decode()},STREAM,187000,true\n")
-                    log.write(19 * ",STREAM,187000,true\n")
+            log.writelines(threads.map(ask, [self.chance.random() for _ in range(SLATES * self.scale)]))
 
     def run(self, client: Client) -> None:
         def timed(name: str, call: Callable[[], object], runs: int = 1, *, is_bulk: bool = False) -> None:
