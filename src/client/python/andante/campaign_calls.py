@@ -186,9 +186,15 @@ class CampaignCalls:
         reply = await self._call("ListCampaignChanges", request, Effect.NONE, deadline_s)
         return cast("messages.ListCampaignChangesResponse", reply)
 
-    async def block_track(self, track_id: str, reason: str, *, deadline_s: float = DEADLINE_S) -> messages.BlockedTrack:
-        """Stops the promotion of a track in all present and future campaigns. Their owners cannot read the reason."""
-        request = messages.BlockTrackRequest(track_id=track_id, reason=reason)
+    async def block_track(
+        self, track_id: str, reason: str, *, force: bool = False, deadline_s: float = DEADLINE_S
+    ) -> messages.BlockedTrack:
+        """Stops the promotion of a track in all present and future campaigns. Their owners cannot read the reason.
+
+        Raises:
+            NotFoundError: The track register and the campaigns lack the track, and no operator has set `force`.
+        """
+        request = messages.BlockTrackRequest(track_id=track_id, reason=reason, force=force)
         reply = await self._call("BlockTrack", request, Effect.IDEMPOTENT, deadline_s)
         return cast("messages.BlockedTrack", reply.track)
 
