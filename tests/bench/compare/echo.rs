@@ -17,7 +17,7 @@ use super::{
     cluster::until,
     figures::Row,
     process::Process,
-    scores::{AWAKE_AFTER, FLOWS, Scored, recommended, requests, slate, start_cluster},
+    scores::{AWAKE_AFTER, FLOWS, REQUESTS, Scored, recommended, requests, slate, start_cluster},
 };
 
 /// A server that sends the same replies to everybody.
@@ -52,16 +52,22 @@ pub(crate) async fn serve(replies: &Path, addr: SocketAddr) -> anyhow::Result<()
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
     let cluster = start_cluster(1);
-    let mut node = runtime.block_on(Scored::with_campaigns(&cluster))?;
+    let mut node = runtime.block_on(Scored::with_campaigns(&cluster, &recommended()))?;
     let mut rows = Vec::new();
-    let requests = requests(&recommended());
+    let requests = requests(&recommended(), REQUESTS);
     for (place, (name, flow)) in FLOWS.into_iter().enumerate() {
         node.flow = flow;
         let length = Duration::from_secs(args.seconds.into());
         // The first requests only tell the node that there is traffic.
         runtime.block_on(node.measure(&requests, args.clients, AWAKE_AFTER))?;
         let scores = runtime.block_on(node.scores(&requests[0]))?;
-        let built = runtime.block_on(slate(flow, node.channels[0].clone(), requests[0].clone()))?;
+        let mut built = BuildSlateResponse::default();
+        for request in requests.iter() {
+            built = runtime.block_on(slate(flow, node.channels[0].clone(), request.clone()))?;
+            if built.placements().count() == 1 {
+                break;
+            }
+        }
         let file = cluster.dir().join(format!("replies-{place}"));
         std::fs::write(&file, Echo { scores, built }.encode_to_vec())?;
         let addr = SocketAddr::from(([127, 0, 2, 1 + place as u8], 7400));

@@ -1,4 +1,4 @@
-//! What the whole flow costs at a steady rate: the finished slate of a new listener, and the last report of each
+//! What the whole flow costs with the default settings: the finished slate of a new listener, and the last report of each
 //! placement. Two programs take turns, so that neither makes the machine busy for the other.
 //!
 //! At the highest rate, batches form by themselves. Clusters run far below it, where each log entry and each sync counts.
@@ -13,36 +13,34 @@ use std::{
 };
 
 use andante_api::v1::{
-    BuildSlateRequest, CampaignSpec, OptInTrack, OutcomeEvent, OutcomeStatus, Placement, SelectionAction,
-    SelectionChange,
+    BuildSlateRequest, OptInTrack, OutcomeEvent, OutcomeStatus, Placement, SelectionAction, SelectionChange,
 };
-use andante_client::{BatcherConfig, Client, ClientConfig, Deadlines, OutcomeBatcher, event};
-use andante_cluster::env::{Clock as _, SystemClock};
+use andante_client::{BatcherConfig, Client, ClientConfig, Deadlines, OutcomeBatcher, Reported, SendError, event};
 use andante_tools::{
     bench::Mix,
-    load::{CancellationToken, at_rate, latency_histogram, open_loop},
+    load::{CancellationToken, at_rate, closed_loop, latency_histogram, open_loop},
 };
 use anyhow::{Context as _, ensure};
 use comfy_table::{Table, presets::ASCII_MARKDOWN};
+use futures::FutureExt as _;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{
     Args,
     cluster::Cluster,
     figures::{Meter, median, ratios},
-    scores::{DEADLINE, FREQUENCY_CAP, Scored, recommended},
+    scores::{DEADLINE, REQUESTS, Scored, recommended, requests},
     turns,
 };
 
-/// The number of different requests. They repeat.
-const REQUESTS: u64 = 4_096;
 /// The length of the warm-up, as a multiple of `--seconds`.
 const WARM_UP: u32 = 3;
 const IN_FLIGHT_MAX: usize = 20_000;
-const FLIGHT_MS: u64 = 7 * 86_400_000;
+/// The callers of a cluster at its highest rate.
+const PEAK_CALLERS: usize = 128;
 /// A dense request has this many candidates. Of them, some belong to opted-in artists and some to paid campaigns.
 const DENSE: (usize, usize, usize) = (500, 240, 10);
 /// The opted-in artists, and the tracks of each.
@@ -50,13 +48,22 @@ const ARTISTS: (usize, usize) = (5_000, 5);
 /// The programs must agree on the number of placements within this share. One that placed fewer would look cheap.
 const PLACEMENTS_APART_MAX: f64 = 0.1;
 
+/// How many slates a cluster gets.
+#[derive(Clone, Copy)]
+enum Rate {
+    Idle,
+    PerSecond(u32),
+    /// Each caller asks for the next slate as soon as it has one.
+    Peak,
+}
+
 /// One situation.
 #[derive(Clone, Copy)]
 struct Flow {
     name: &'static str,
     nodes: usize,
     shards: u32,
-    rate: u32,
+    rate: Rate,
     /// The clients, each with its own connections and its own batcher.
     clients: usize,
     /// The share of the listeners that is held out to measure lift.
@@ -65,32 +72,29 @@ struct Flow {
     is_dense: bool,
     /// Whether a batcher reports the outcomes. Otherwise each slate has a call of its own, which is not patient.
     is_batched: bool,
-    /// Whether the cluster has the recommended settings.
-    is_recommended: bool,
 }
 
 const USUAL: Flow = Flow {
     name: "",
     nodes: 3,
     shards: 16,
-    rate: 200,
+    rate: Rate::PerSecond(400),
     clients: 4,
     hold_out_share: 0.0,
     is_dense: false,
     is_batched: true,
-    is_recommended: false,
 };
 const FLOWS: [Flow; 10] = [
-    Flow { name: "slates-one-node", nodes: 1, rate: 1_000, is_recommended: true, ..USUAL },
-    Flow { name: "slates", rate: 1_000, is_recommended: true, ..USUAL },
-    Flow { name: "light", ..USUAL },
-    Flow { name: "busy", rate: 1_000, ..USUAL },
-    Flow { name: "many-shards", shards: 64, rate: 125, ..USUAL },
+    Flow { name: "idle", rate: Rate::Idle, ..USUAL },
+    Flow { name: "usual", ..USUAL },
+    Flow { name: "one-node", nodes: 1, ..USUAL },
+    Flow { name: "peak", rate: Rate::Peak, ..USUAL },
+    Flow { name: "peak-one-node", nodes: 1, rate: Rate::Peak, ..USUAL },
+    Flow { name: "many-shards", shards: 64, ..USUAL },
     Flow { name: "many-clients", clients: 50, ..USUAL },
     Flow { name: "lift", hold_out_share: 0.05, ..USUAL },
-    Flow { name: "dense", nodes: 1, rate: 1_000, is_dense: true, ..USUAL },
-    Flow { name: "light-urgent", is_batched: false, ..USUAL },
-    Flow { name: "busy-urgent", rate: 600, is_batched: false, ..USUAL },
+    Flow { name: "dense", nodes: 1, is_dense: true, ..USUAL },
+    Flow { name: "unbatched", is_batched: false, ..USUAL },
 ];
 
 /// The names of the situations.
@@ -110,6 +114,7 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
         "flow",
         "program",
         "cores",
+        "per second",
         "CPU us",
         "p50 ms",
         "p99 ms",
@@ -118,7 +123,7 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
         "syncs",
         "disk bytes",
     ]);
-    let mut compared = table(&["flow", "CPU time", "99th percentile of scores", "disk bytes"]);
+    let mut compared = table(&["flow", "CPU time", "rate", "99th percentile of scores", "disk bytes"]);
     for flow in FLOWS.iter().filter(|flow| args.flows.is_empty() || args.flows.iter().any(|name| name == flow.name)) {
         let length = Duration::from_secs(args.seconds.into());
         let mut sides = Vec::new();
@@ -137,12 +142,12 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
         for (at, side) in sides.iter().enumerate() {
             let counts = side.counts()?.since(before[at]);
             let median = |of: fn(&Round) -> f64| median(rounds.iter().map(|round| of(&round[at])));
-            let cpu_micros = median(|round| round.cpu_micros);
             let row = [
                 flow.name.to_owned(),
                 args.programs[at].display().to_string(),
-                format!("{:.2}", cpu_micros * f64::from(flow.rate) / 1e6),
-                format!("{cpu_micros:.0}"),
+                format!("{:.3}", median(|round| round.cpu_micros * round.per_s / 1e6)),
+                format!("{:.0}", median(|round| round.per_s)),
+                format!("{:.0}", median(|round| round.cpu_micros)),
                 format!("{:.2}", median(|round| round.p50_micros) / 1e3),
                 format!("{:.1}", median(|round| round.p99_micros) / 1e3),
                 format!("{:.2}", counts.placements / counts.requests),
@@ -154,12 +159,16 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
             costs.add_row(row);
             each.push(counts);
         }
-        let apart = (each[1].placements / each[0].placements - 1.0).abs();
-        ensure!(apart <= PLACEMENTS_APART_MAX, "in {}, the placements differ by {:.0} %", flow.name, 100.0 * apart);
+        let old = each[0].placements / each[0].requests;
+        let new = each[1].placements / each[1].requests;
+        let is_alike = matches!(flow.rate, Rate::Idle) || (new / old - 1.0).abs() <= PLACEMENTS_APART_MAX;
+        ensure!(is_alike, "in {}, the slates have {old:.2} and {new:.2} placements", flow.name);
         let ratio = |of: fn(&Round) -> f64| ratios(rounds.iter().map(|[old, new]| of(new) / of(old)));
         let disk = (each[1].disk_bytes / each[1].billings) / (each[0].disk_bytes / each[0].billings);
         let cpu = ratio(|round| round.cpu_micros);
-        compared.add_row([flow.name.to_owned(), cpu, ratio(|round| round.p99_micros), format!("{disk:.2} x")]);
+        let rate = ratio(|round| round.per_s);
+        let p99 = ratio(|round| round.p99_micros);
+        compared.add_row([flow.name.to_owned(), cpu, rate, p99, format!("{disk:.2} x")]);
     }
     let units = "CPU time and placements are those of a request. Entries, syncs and disk bytes are those of a billing.";
     Ok(vec![format!("{costs}\n\n{units}\n\n{compared}")])
@@ -173,6 +182,7 @@ struct Side {
 }
 
 struct Round {
+    per_s: f64,
     cpu_micros: f64,
     p50_micros: f64,
     p99_micros: f64,
@@ -206,28 +216,24 @@ impl Side {
     async fn start(program: &Path, flow: Flow) -> anyhow::Result<Self> {
         let cluster = turns::cluster(program, flow.nodes, flow.shards);
         cluster.until_balanced();
-        let mut specs = recommended().specs(SystemClock::default().now_ms() + FLIGHT_MS);
-        if flow.is_recommended {
-            // A released program may lack these defaults.
-            cluster.command(0, &["cluster", "settings", "--set=listener_cost_limit=0.01", "--set=late_window_ms=7d"]);
-            specs = specs.into_iter().map(|spec| CampaignSpec { frequency_cap: Some(FREQUENCY_CAP), ..spec }).collect();
-        }
-        let Scored { pids, .. } = Scored::with_specs(&cluster, specs).await?;
+        let Scored { pids, .. } = Scored::with_campaigns(&cluster, &recommended()).await?;
         let connect = |_| {
             let client = Client::production(ClientConfig::new(cluster.addresses()))?;
             let client = client.with_deadlines(Deadlines { slate: DEADLINE, ..Deadlines::default() });
             anyhow::Ok((OutcomeBatcher::new(client.clone(), BatcherConfig::default()), client))
         };
         let clients: Vec<_> = (0..flow.clients).map(connect).collect::<anyhow::Result<_>>()?;
+        let mut requests = requests(&recommended(), REQUESTS).to_vec();
         if flow.is_dense {
-            cluster.command(0, &["cluster", "settings", "--set=listener_cost_limit=0.01"]);
-            opt_in(&clients[0].1).await?;
+            opt_in(&cluster, &clients[0].1).await?;
+            for (number, request) in (0..).zip(&mut requests) {
+                *request = BuildSlateRequest { history: request.history.take(), ..dense_request(number) };
+            }
         }
-        let request = |number| if flow.is_dense { dense_request(number) } else { recommended().request(number) };
         let rankers = Rankers {
             flow,
             clients,
-            requests: (0..REQUESTS).map(request).collect(),
+            requests,
             latency_micros: Mutex::new(latency_histogram()),
             sent: AtomicU64::new(0),
             placements: AtomicU64::new(0),
@@ -238,16 +244,33 @@ impl Side {
 
     async fn round(&self, length: Duration) -> anyhow::Result<Round> {
         let rankers = self.rankers.clone();
-        let rate = f64::from(self.rankers.flow.rate);
-        let count = (length.as_secs_f64() * rate) as usize;
+        let sent_before = self.rankers.sent.load(Ordering::Relaxed);
         let meter = Meter::start(&self.pids);
-        let schedule = at_rate(Instant::now(), rate).take(count);
-        let send = move |_, due| rankers.clone().request(due);
-        let skipped = open_loop(schedule, IN_FLIGHT_MAX, CancellationToken::new(), send).await?;
-        ensure!(skipped == 0, "the cluster cannot answer {rate} requests a second on this machine");
+        match self.rankers.flow.rate {
+            Rate::Idle => sleep(length).await,
+            Rate::PerSecond(rate) => {
+                let count = (length.as_secs_f64() * f64::from(rate)) as usize;
+                let schedule = at_rate(Instant::now(), rate.into()).take(count);
+                let send = move |_, due| rankers.clone().request(due);
+                let skipped = open_loop(schedule, IN_FLIGHT_MAX, CancellationToken::new(), send).await?;
+                ensure!(skipped == 0, "the cluster cannot answer {rate} requests a second on this machine");
+            }
+            Rate::Peak => {
+                let stop = CancellationToken::new();
+                let send = move |_, _| rankers.clone().request(Instant::now());
+                let timer = sleep(length).map(|()| stop.cancel());
+                tokio::join!(closed_loop(PEAK_CALLERS, u64::MAX, stop.clone(), send), timer).0?;
+            }
+        }
+        for (batcher, _) in &self.rankers.clients {
+            batcher.flush().await;
+        }
+        // An idle round counts as one request, so that its ratios are those of the CPU times.
+        let figure = meter.stop((self.rankers.sent.load(Ordering::Relaxed) - sent_before).max(1) as usize);
         let latency_micros = std::mem::replace(&mut *self.rankers.latency_micros.lock(), latency_histogram());
         Ok(Round {
-            cpu_micros: meter.stop(count).cpu_micros,
+            per_s: figure.per_s,
+            cpu_micros: figure.cpu_micros,
             p50_micros: latency_micros.value_at_quantile(0.5) as f64,
             p99_micros: latency_micros.value_at_quantile(0.99) as f64,
         })
@@ -281,13 +304,23 @@ fn opted_in_track(artist: usize, track: usize) -> String {
     format!("artist-{artist}-{track}")
 }
 
-async fn opt_in(client: &Client) -> anyhow::Result<()> {
+async fn opt_in(cluster: &Cluster, client: &Client) -> anyhow::Result<()> {
     let (artists, each) = ARTISTS;
-    let track =
-        |at: usize| OptInTrack { track: opted_in_track(at / each, at % each), artist: format!("Artist {}", at / each) };
+    let mut tracks = Vec::new();
+    let mut register = String::from("track_id,artist,owner\n");
+    for at in 0..artists * each {
+        let track = opted_in_track(at / each, at % each);
+        let artist = format!("Artist {}", at / each);
+        register += &format!("{track},{artist},label\n");
+        tracks.push(OptInTrack { track, artist });
+    }
+    let file = cluster.dir().join("catalogue.csv");
+    std::fs::write(&file, register)?;
+    cluster.command(0, &["track", "import", &file.display().to_string()]);
+    cluster.command(0, &["owner", "set-terms", "label", "--set=max-opt-in-tracks=100000"]);
     let change =
         SelectionChange { action: SelectionAction::Replace.into(), owner: "label".into(), ..Default::default() };
-    client.change_selection(change, (0..artists * each).map(track).collect()).await?;
+    client.change_selection(change, tracks.into()).await?;
     Ok(())
 }
 
@@ -325,18 +358,26 @@ impl Rankers {
         let reply = client.request_slate(&BuildSlateRequest { listener_id, hold_out_share, ..request.clone() }).await?;
         *self.latency_micros.lock() += due.elapsed().as_micros() as u64;
         let events: Vec<OutcomeEvent> = reply.placements().chain(&reply.held_out).map(|one| self.play(one)).collect();
-        let mut reported = Vec::new();
-        if self.flow.is_batched {
-            let receipts = events.into_iter().map(|event| batcher.send(event)).collect::<Result<Vec<_>, _>>()?;
-            for receipt in receipts {
-                reported.push(receipt.await?);
-            }
-        } else {
-            reported = client.report(events).await?;
+        if !self.flow.is_batched {
+            client.report(events).await?.iter().for_each(|reported| self.count(reported));
+            return Ok(());
         }
-        let billed = reported.iter().filter(|one| one.status == OutcomeStatus::Billed).count();
-        self.billings.fetch_add(billed as u64, Ordering::Relaxed);
+        for mut event in events {
+            let receipt = loop {
+                match batcher.send(event) {
+                    Err(SendError::Full(refused)) => event = refused,
+                    sent => break sent?,
+                }
+                batcher.flush().await;
+            };
+            let rankers = self.clone();
+            tokio::spawn(receipt.map(move |reported| rankers.count(&reported.expect("the event is valid"))));
+        }
         Ok(())
+    }
+
+    fn count(&self, reported: &Reported) {
+        self.billings.fetch_add(u64::from(reported.status == OutcomeStatus::Billed), Ordering::Relaxed);
     }
 
     /// Every second play is long enough to bill.

@@ -51,7 +51,7 @@ enum With {
     Echo,
     /// Placements with a script in Redis: one node, and three.
     Redis,
-    /// Finished slates on a serve-only node, with and without a frequency cap.
+    /// Finished slates on a serve-only node, with and without the listeners' histories.
     Caps,
     /// Settles with puts in etcd, three nodes each.
     Etcd,
@@ -63,7 +63,7 @@ enum With {
     Settles,
     /// The same in batches, with 800 and with 2,400 wide campaigns in one shard. It runs only if it is named.
     Histories,
-    /// The whole flow at steady rates on the second of `--programs` with that on the first. It also prints the entries, the
+    /// The whole flow on the second of `--programs` with that on the first. It also prints the entries, the
     /// syncs and the disk bytes of a billing. It runs only if it is named.
     Flows,
     /// On each of `--programs`, a request whose tracks have 1,000 campaigns with one whose tracks have 100.

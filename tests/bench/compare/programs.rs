@@ -2,12 +2,18 @@
 //!
 //! Each program runs one node. The nodes take turns, so all of them see the same rate and their campaigns stay active.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use andante_api::v1::{
-    BuildSlateRequest, BuildSlateResponse, CampaignSpec, FinishSlateResponse, GetScoresRequest, GetScoresResponse,
+    BuildSlateRequest, BuildSlateResponse, FinishSlateResponse, GetScoresRequest, GetScoresResponse,
 };
-use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
     bench::Mix,
     load::{Flow, finish_request, own_slate_request},
@@ -23,7 +29,7 @@ use super::{
     encoded::{BUILD_SLATE, call},
     feed::Reader,
     figures::{Figure, Row},
-    scores::{HOUR_MS, PLACEMENTS, Scored, mix},
+    scores::{PLACEMENTS_MIN, SAMPLE, Scored, mix, requests},
     turns,
 };
 
@@ -32,14 +38,11 @@ const MANY_CAMPAIGNS: usize = 100_000;
 /// The length of a round of warm-up. Such rounds repeat until the campaigns are active and have allowances.
 const WARM_UP: Duration = Duration::from_secs(5);
 const WARM_UPS_MAX: usize = 12;
-/// The requests whose replies are checked after each round.
-const SAMPLE: u64 = 32;
-/// A node must give this share of the placements that the requests could get. A node that gives fewer would
-/// look fast.
-const SERVED_SHARE_MIN: f64 = 0.95;
+/// The sides must agree on the number of placements within this share.
+const PLACEMENTS_APART_MAX: f64 = 0.2;
 
-/// The candidates of the usual request, and of the largest one.
-const CANDIDATES: [usize; 2] = [50, 500];
+/// The candidates of a short request and of a long one. Two fifths of them have a campaign.
+const CANDIDATES: [usize; 2] = [50, 200];
 const GET_SCORES: &str = "/andante.v1.SlateService/GetScores";
 const FINISH_SLATE: &str = "/andante.v1.SlateService/FinishSlate";
 
@@ -50,7 +53,7 @@ pub(crate) async fn scores(args: &Args) -> anyhow::Result<Vec<Row>> {
     for candidates in CANDIDATES {
         let mut sides = Vec::new();
         for flow in [Flow::Slate, Flow::Scores] {
-            sides.push(Side::start(program, Mix { candidates, ..mix(flow) }).await?);
+            sides.push(Side::start(program, Mix { candidates, promoted: candidates * 2 / 5, ..mix(flow) }).await?);
         }
         let name = |_| format!("{candidates} candidates, scores and a proposal beside one call: {}", program.display());
         rows.extend(measure(args, &sides, name).await?);
@@ -76,7 +79,9 @@ pub(crate) async fn slates(args: &Args) -> anyhow::Result<Vec<Row>> {
     for candidates in CANDIDATES {
         let mut sides = Vec::new();
         for program in &args.programs {
-            sides.push(Side::start(program, Mix { candidates, ..mix(Flow::Slate) }).await?);
+            sides.push(
+                Side::start(program, Mix { candidates, promoted: candidates * 2 / 5, ..mix(Flow::Slate) }).await?,
+            );
         }
         let name =
             |side: usize| format!("{candidates} candidates, a finished slate: {}", args.programs[side].display());
@@ -99,24 +104,34 @@ async fn measure(args: &Args, sides: &[Side], name: impl Fn(usize) -> String) ->
     let mut rows: Vec<Row> = (1..sides.len()).map(|side| Row::new(name(side))).collect();
     for _ in 0..WARM_UPS_MAX {
         round(sides, args.clients, WARM_UP).await?;
-        if try_join_all(sides.iter().map(Side::check)).await.is_ok() {
+        if check(sides).await.is_ok() {
             break;
         }
     }
     for _ in 0..args.rounds {
         let figures = round(sides, args.clients, Duration::from_secs(args.seconds.into())).await?;
-        try_join_all(sides.iter().map(Side::check)).await?;
+        check(sides).await?;
         rows.iter_mut().zip(&figures[1..]).for_each(|(row, figure)| row.add(*figure, figures[0]));
     }
     Ok(rows)
 }
 
+/// Checks that all sides do the work that is measured.
+async fn check(sides: &[Side]) -> anyhow::Result<()> {
+    let means = try_join_all(sides.iter().map(Side::placements)).await?;
+    for mean in &means {
+        let is_alike = (mean / means[0] - 1.0).abs() <= PLACEMENTS_APART_MAX;
+        ensure!(*mean >= PLACEMENTS_MIN && is_alike, "the slates of the sides have {means:.2?} placements");
+    }
+    Ok(())
+}
+
 async fn round(sides: &[Side], clients: usize, length: Duration) -> anyhow::Result<Vec<Figure>> {
     let senders = sides.iter().map(|side| {
         let caller = side.caller.clone();
-        let send = move |_, number| {
+        let send = move |_, _| {
             let caller = caller.clone();
-            async move { caller.request(number).await.map(drop) }
+            async move { caller.request().await.map(drop) }
         };
         (&side.pids[..], send)
     });
@@ -133,52 +148,41 @@ struct Side {
 impl Side {
     async fn start(program: &Path, mix: Mix) -> anyhow::Result<Self> {
         let node = turns::node(program);
-        let end_ms = SystemClock::default().now_ms() + HOUR_MS;
-        // The default limits would leave few placements, because the same listeners return again and again.
-        node.command(0, &["cluster", "settings", "--set=listener_cost_limit=0"]);
-        let specs = mix.specs(end_ms).into_iter().map(|spec| CampaignSpec { frequency_cap: Some(0), ..spec });
-        let Scored { mut channels, pids, .. } = Scored::with_specs(&node, specs.collect()).await?;
+        let Scored { mut channels, pids, .. } = Scored::with_campaigns(&node, &mix).await?;
         // The requests repeat. Each campaign is a candidate in about twenty of them.
-        let requests = (0..mix.campaigns as u64).map(|number| Prepared::new(mix.flow, &mix.request(number))).collect();
-        let caller = Arc::new(Caller { channel: channels.swap_remove(0), flow: mix.flow, requests });
+        let requests = requests(&mix, mix.campaigns as u64).iter().map(|it| Prepared::new(mix.flow, it)).collect();
+        let caller = Arc::new(Caller { channel: channels.swap_remove(0), flow: mix.flow, requests, sent: 0.into() });
         Ok(Self { caller, pids, node })
     }
 
-    /// Checks that the node does the work that is measured.
-    async fn check(&self) -> anyhow::Result<()> {
+    /// The average placements of a slate.
+    async fn placements(&self) -> anyhow::Result<f64> {
         let mut placements = 0;
-        for number in 0..SAMPLE {
-            let reply = self.caller.request(number).await?;
+        for _ in 0..SAMPLE {
+            let reply = self.caller.request().await?;
             let slate = match self.caller.flow {
                 Flow::Slate => BuildSlateResponse::decode(reply)?,
                 Flow::Scores => FinishSlateResponse::decode(reply)?.slate.unwrap_or_default(),
             };
             placements += slate.placements().count();
         }
-        let mean = placements as f64 / SAMPLE as f64;
-        ensure!(
-            mean >= SERVED_SHARE_MIN * PLACEMENTS as f64,
-            "{} gave only {mean:.1} of {PLACEMENTS} placements",
-            self.node.members[0].binary.display()
-        );
-        Ok(())
+        Ok(placements as f64 / SAMPLE as f64)
     }
 }
 
-/// A request whose first message is encoded.
+/// A request that lacks only its listener.
 enum Prepared {
-    Slate(Bytes),
-    Scores { asked: Bytes, own: Box<BuildSlateRequest> },
+    Slate(Vec<u8>),
+    Scores(Box<BuildSlateRequest>),
 }
 
 impl Prepared {
     fn new(flow: Flow, request: &BuildSlateRequest) -> Self {
-        if flow == Flow::Slate {
-            return Self::Slate(request.encode_to_vec().into());
+        let request = BuildSlateRequest { listener_id: String::new(), ..request.clone() };
+        match flow {
+            Flow::Slate => Self::Slate(request.encode_to_vec()),
+            Flow::Scores => Self::Scores(Box::new(own_slate_request(&request))),
         }
-        let own = own_slate_request(request);
-        let asked = GetScoresRequest { slate: Some(own.clone()), explain: false };
-        Self::Scores { asked: asked.encode_to_vec().into(), own: Box::new(own) }
     }
 }
 
@@ -186,17 +190,26 @@ struct Caller {
     channel: Channel,
     flow: Flow,
     requests: Vec<Prepared>,
+    sent: AtomicUsize,
 }
 
 impl Caller {
-    /// Gets one slate, and returns the encoded reply of its last call.
-    async fn request(&self, number: u64) -> anyhow::Result<Bytes> {
-        match &self.requests[number as usize % self.requests.len()] {
-            Prepared::Slate(request) => call(&self.channel, BUILD_SLATE, request.clone()).await,
-            Prepared::Scores { asked, own } => {
-                let scores = GetScoresResponse::decode(call(&self.channel, GET_SCORES, asked.clone()).await?)?;
-                let finish = finish_request((**own).clone(), &scores);
-                call(&self.channel, FINISH_SLATE, finish.encode_to_vec().into()).await
+    /// Gets the slate of a new listener, and returns the encoded reply of its last call.
+    async fn request(&self) -> anyhow::Result<Bytes> {
+        let number = self.sent.fetch_add(1, Ordering::Relaxed);
+        let listener_id = format!("listener-{number}");
+        match &self.requests[number % self.requests.len()] {
+            Prepared::Slate(rest) => {
+                // Two encoded messages in a row are read as one.
+                let mut request = BuildSlateRequest { listener_id, ..Default::default() }.encode_to_vec();
+                request.extend_from_slice(rest);
+                call(&self.channel, BUILD_SLATE, request.into()).await
+            }
+            Prepared::Scores(own) => {
+                let own = BuildSlateRequest { listener_id, ..(**own).clone() };
+                let asked = GetScoresRequest { slate: Some(own.clone()), explain: false }.encode_to_vec();
+                let scores = GetScoresResponse::decode(call(&self.channel, GET_SCORES, asked.into()).await?)?;
+                call(&self.channel, FINISH_SLATE, finish_request(own, &scores).encode_to_vec().into()).await
             }
         }
     }

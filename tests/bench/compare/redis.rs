@@ -1,6 +1,6 @@
 //! Placements beside a script in Redis that does the same: it looks the campaigns of the candidates up, scores them,
-//! and takes a token from each winner. Redis is one process and writes nothing to its disk. The script needs one call,
-//! as a finished slate does, while scores need a second call for the proposal.
+//! and takes a token from each winner. Redis is one process, counts no cap and writes nothing to its disk.
+//! The script needs one call, as a finished slate does, while scores need a second call for the proposal.
 
 use std::{
     net::Ipv4Addr,
@@ -20,10 +20,12 @@ use super::{
     cluster::until,
     figures::{Figure, Row},
     process::Process,
-    scores::{AWAKE_AFTER, FLOWS, PLACEMENTS, Scored, load, mix, recommended, requests, start_cluster},
+    scores::{AWAKE_AFTER, FLOWS, REQUESTS, Scored, load, mix, recommended, requests, start_cluster},
 };
 
 const CONNECTIONS: usize = 4;
+/// The script places as many tracks as Andante's default limits allow.
+const PLACEMENTS: usize = 1;
 const ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 3, 1), 6379);
 
 /// A process of Redis with the campaigns.
@@ -100,12 +102,12 @@ async fn score(
 }
 
 pub(crate) fn compare(args: &Args, runtime: &Runtime) -> anyhow::Result<Vec<Row>> {
-    let requests = requests(&recommended());
+    let requests = requests(&recommended(), REQUESTS);
     let length = Duration::from_secs(args.seconds.into());
     let mut rows = Vec::new();
     for nodes in [1, 3] {
         let cluster = start_cluster(nodes);
-        let mut scored = runtime.block_on(Scored::with_campaigns(&cluster))?;
+        let mut scored = runtime.block_on(Scored::with_campaigns(&cluster, &recommended()))?;
         let redis = Redis::start(runtime)?;
         runtime.block_on(scored.measure(&requests, args.clients, AWAKE_AFTER))?;
         let mut of_flows = FLOWS.map(|(name, _)| Row::new(format!("{nodes} of ours beside one Redis, {name}")));

@@ -9,8 +9,8 @@ use std::{
 };
 
 use andante_api::v1::{
-    BuildSlateRequest, BuildSlateResponse, CampaignSpec, GetScoresRequest, GetScoresResponse, ImportCampaignsRequest,
-    campaign_service_client::CampaignServiceClient, slate_service_client::SlateServiceClient,
+    BuildSlateRequest, BuildSlateResponse, GetScoresRequest, GetScoresResponse, ImportCampaignsRequest,
+    PromotionHistory, campaign_service_client::CampaignServiceClient, slate_service_client::SlateServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::{
@@ -33,9 +33,9 @@ use super::{
 /// Connections to each server.
 const CONNECTIONS: usize = 4;
 /// Different requests; they repeat.
-const REQUESTS: u64 = 4_096;
+pub(crate) const REQUESTS: u64 = 4_096;
 /// The number of requests whose replies are checked.
-const SAMPLE: usize = 32;
+pub(crate) const SAMPLE: usize = 512;
 /// Time before each measurement, with the same load.
 pub(crate) const WARM_UP: Duration = Duration::from_secs(2);
 /// After this much load, every campaign has an actor that knows the traffic of each node.
@@ -43,10 +43,16 @@ pub(crate) const AWAKE_AFTER: Duration = Duration::from_secs(5);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const SLATE_LENGTH: u32 = 10;
-/// The highest daily frequency cap that the recommended terms allow.
-pub(crate) const FREQUENCY_CAP: u32 = 3;
-/// The number of placements that a slate has room for.
-pub(crate) const PLACEMENTS: usize = 5;
+/// The highest daily frequency cap that the default terms allow.
+const FREQUENCY_CAP: u32 = 3;
+/// The default limits leave about one placement in a slate. A server that gives fewer than this would look fast.
+pub(crate) const PLACEMENTS_MIN: f64 = 0.8;
+const LABELS: usize = 20;
+/// The promotions in each history. They are all within the cap's window, and all of different campaigns.
+const HISTORY_ENTRIES: usize = 30;
+const FLIGHT_MS: u64 = 7 * 24 * HOUR_MS;
+/// It pays for more plays than a campaign can get here.
+const BUDGET_MICROS: u64 = 100_000_000_000;
 
 /// The campaigns and requests of all comparisons: 50 candidates, of which 20 have a campaign.
 pub(crate) fn mix(flow: Flow) -> Mix {
@@ -57,14 +63,9 @@ pub(crate) fn mix(flow: Flow) -> Mix {
 pub(crate) const FLOWS: [(&str, Flow); 2] =
     [("a finished slate", Flow::Slate), ("scores and a proposal", Flow::Scores)];
 
-/// Starts a cluster in which a slate has at most [`PLACEMENTS`].
 pub(crate) fn start_cluster(nodes: usize) -> Cluster {
-    let share = format!("settings.promoted_share={}", PLACEMENTS as f64 / f64::from(SLATE_LENGTH));
-    let cluster =
-        Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16).with_args(&["--set", &share]));
+    let cluster = Cluster::start(Setup::new(andante_testkit::optimised_program(), nodes, 16));
     cluster.until_healthy();
-    // The default limit would leave fewer placements than the other servers make.
-    cluster.command(0, &["cluster", "settings", "--set=listener_cost_limit=0"]);
     cluster
 }
 
@@ -73,8 +74,18 @@ pub(crate) fn recommended() -> Mix {
     mix(Flow::Slate)
 }
 
-pub(crate) fn requests(mix: &Mix) -> Arc<[BuildSlateRequest]> {
-    (0..REQUESTS).map(|number| mix.request(number)).collect()
+/// The first requests of a mix, each with a listener's history.
+pub(crate) fn requests(mix: &Mix, count: u64) -> Arc<[BuildSlateRequest]> {
+    let names: Vec<String> = mix.specs(0).into_iter().map(|spec| spec.name).collect();
+    let times_ms = vec![SystemClock::default().now_ms() - HOUR_MS; HISTORY_ENTRIES];
+    let mut requests = Vec::new();
+    for number in 0..count {
+        let campaigns =
+            (0..HISTORY_ENTRIES).map(|at| names[(number as usize + 7 * at) % names.len()].clone()).collect();
+        let history = PromotionHistory { campaigns, times_ms: times_ms.clone(), keeps_measured: true };
+        requests.push(BuildSlateRequest { history: Some(history), ..mix.request(number) });
+    }
+    requests.into()
 }
 
 /// Some connections to each server; they open with the first call.
@@ -95,13 +106,27 @@ impl Scored {
         Ok(Self { flow: Flow::Slate, channels: connect(addresses)?, pids })
     }
 
-    /// Imports the campaigns of the usual mix into a cluster.
-    pub(crate) async fn with_campaigns(cluster: &Cluster) -> anyhow::Result<Self> {
-        Self::with_specs(cluster, mix(Flow::Slate).specs(SystemClock::default().now_ms() + HOUR_MS)).await
-    }
+    /// Books the campaigns of a mix under the default settings, for labels with credit limits and registered tracks.
+    pub(crate) async fn with_campaigns(cluster: &Cluster, mix: &Mix) -> anyhow::Result<Self> {
+        // An earlier release gets the same values from this command.
+        cluster.command(0, &["cluster", "setup", "--yes", "--currency=EUR"]);
+        for label in 0..LABELS {
+            cluster.command(0, &["owner", "set-terms", &format!("label-{label}"), "--set=credit-limit=1000000000.00"]);
+        }
+        let mut specs = mix.specs(SystemClock::default().now_ms() + FLIGHT_MS);
+        let mut register = String::from("track_id,owner\n");
+        for (number, spec) in specs.iter_mut().enumerate() {
+            spec.owner = format!("label-{}", number % LABELS);
+            spec.budget_micros = BUDGET_MICROS;
+            spec.frequency_cap = Some(FREQUENCY_CAP);
+            for track in &spec.track_ids {
+                register += &format!("{track},{}\n", spec.owner);
+            }
+        }
+        let file = cluster.dir().join("register.csv");
+        std::fs::write(&file, register)?;
+        cluster.command(0, &["track", "import", &file.display().to_string()]);
 
-    /// Imports these campaigns into a cluster.
-    pub(crate) async fn with_specs(cluster: &Cluster, specs: Vec<CampaignSpec>) -> anyhow::Result<Self> {
         let pids = cluster.members.iter().filter_map(|member| member.pid()).collect();
         let scored = Self::new(&cluster.addresses(), pids)?;
         let campaigns = specs.into_iter().map(|spec| ImportCampaignsRequest { spec: Some(spec), ..Default::default() });
@@ -117,13 +142,16 @@ impl Scored {
         Ok(SlateServiceClient::new(self.channels[0].clone()).get_scores(deadlined(asked)).await?.into_inner())
     }
 
-    /// Checks that the requests get most of the placements that they want. A server that gives fewer would look fast.
+    /// Checks that the requests get their placements.
     pub(crate) async fn check(&self, requests: &[BuildSlateRequest]) -> anyhow::Result<()> {
         let mut placements = 0;
         for request in &requests[..SAMPLE] {
             placements += slate(self.flow, self.channels[0].clone(), request.clone()).await?.placements().count();
         }
-        ensure!(10 * placements >= 9 * SAMPLE * PLACEMENTS, "{SAMPLE} requests got only {placements} placements");
+        ensure!(
+            placements as f64 >= PLACEMENTS_MIN * SAMPLE as f64,
+            "{SAMPLE} requests got only {placements} placements"
+        );
         Ok(())
     }
 
