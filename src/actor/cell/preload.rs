@@ -22,7 +22,7 @@ impl Cell {
             let views: [_; VIEWS_AT_ONCE] = array::from_fn(|at| cells.get(at).map(|cell| cell.view()));
             for settings in views.iter().flatten().map(|view| &view.settings) {
                 let lists = (settings.tracks.first().copied(), settings.markets.first().copied());
-                black_box((settings.active, settings.name.bytes().next(), lists));
+                black_box((settings.active, lists));
             }
         }
         for cell in cells.iter().filter(|cell| cell.was_used()) {

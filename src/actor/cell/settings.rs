@@ -8,39 +8,41 @@ use andante_campaign::{
 
 use super::OffTarget;
 
-/// Settings of a campaign, in the form that the score path reads.
+/// Settings of a campaign, in the form that the score path reads. The fields that each bid reads come first, so that they share
+/// cache lines.
 #[derive(Debug)]
+#[repr(C)]
 pub struct CellSettings {
-    /// The campaign's name.
-    pub name: Box<str>,
-    /// Its owner.
-    pub owner: Box<str>,
-    /// The revision of its settings and state.
-    pub revision: u64,
+    /// Whether its state is ACTIVE.
+    pub active: bool,
+    /// What it aims at. Unless that is money, the price is 1, which callers see as 0.
+    pub goal: GoalKind,
     /// Allowances with a lower number are recalled.
     pub recalled_below: u32,
-    /// Hashes of the tracks that it may promote, sorted.
-    pub tracks: Box<[u64]>,
-    /// Hashes of its surfaces; empty: all.
-    pub surfaces: Box<[u64]>,
-    /// Its markets, sorted; empty: all.
-    pub markets: Box<[[u8; 2]]>,
     /// Start of the flight.
     pub start_ms: u64,
     /// End of the flight, exclusive.
     pub end_ms: u64,
     /// Price of a delivery of the next allowance, micros.
     pub price_micros: u64,
-    /// What it aims at. Unless that is money, the price is 1, which callers see as 0.
-    pub goal: GoalKind,
     /// The relevance floor, as a multiple of the typical relevance.
     pub relative_floor: f64,
     /// Frequency cap.
     pub frequency: FrequencyLimit,
+    /// Hashes of the tracks that it may promote, sorted.
+    pub tracks: Box<[u64]>,
+    /// Hashes of its surfaces; empty: all.
+    pub surfaces: Box<[u64]>,
+    /// Its markets, sorted; empty: all.
+    pub markets: Box<[[u8; 2]]>,
+    /// The campaign's name.
+    pub name: Box<str>,
+    /// Its owner.
+    pub owner: Box<str>,
+    /// The revision of its settings and state.
+    pub revision: u64,
     /// The late window, through which a hold-out lasts.
     pub late_window_ms: u64,
-    /// Whether its state is ACTIVE.
-    pub active: bool,
 }
 
 impl CellSettings {

@@ -7,26 +7,28 @@ use andante_campaign::{
     pacing::{SAMPLES, StepInput},
 };
 
-/// Counters on the score path; relaxed, since only their sums matter.
+/// Counters on the score path; relaxed, since only their sums matter. Those that each bid touches come first, so that they share
+/// cache lines.
 #[derive(Debug, Default)]
+#[repr(C, align(64))]
 pub struct Traffic {
     opportunities: AtomicU64,
     out_of_reach: AtomicU64,
     value_sum_bits: AtomicU64,
     price_sum_micros: AtomicU64,
+    /// The bids that have won with the current throttle. A step does not reset this.
+    wins: AtomicU64,
     offered: AtomicU64,
+    spared: AtomicU64,
+    displaced: AtomicU64,
+    /// Value per micro of the latest opportunities, as the bits of a float.
+    ratios: [AtomicU32; SAMPLES],
+    lost: [AtomicU64; LostReason::COUNTED],
     claimed: AtomicU64,
     throttled: AtomicU64,
     takes: AtomicU64,
     taken_micros: AtomicU64,
     floor_due_bits: AtomicU64,
-    spared: AtomicU64,
-    displaced: AtomicU64,
-    /// The bids that have won with the current throttle. A step does not reset this.
-    wins: AtomicU64,
-    lost: [AtomicU64; LostReason::COUNTED],
-    /// Value per micro of the latest opportunities, as the bits of a float.
-    ratios: [AtomicU32; SAMPLES],
 }
 
 fn add_f64(bits: &AtomicU64, x: f64) {

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// For maps whose keys are 64-bit hashes.
+/// For maps whose keys are 64-bit hashes, or pairs of them.
 pub type KeyState = BuildHasherDefault<KeyHasher>;
 
 /// Mixes the bits of a key. Hash maps index by the low bits, and these also choose the shard, so the keys of one shard
@@ -21,7 +21,7 @@ impl Hasher for KeyHasher {
     }
 
     fn write_u64(&mut self, key: u64) {
-        self.0 = key;
+        self.0 = self.0.rotate_left(32) ^ key;
     }
 }
 

@@ -4,7 +4,9 @@
 //! request's history, and the placement itself. The next request counts that total or its own history, whichever is higher.
 //! A placement that both know therefore counts once, whatever the ranker's clock says.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+
+use crate::key_hash::KeyState;
 
 /// How long a total counts. A page's requests come within a second, and its ranker then stores the history.
 const MEMORY_MS: u64 = 5_000;
@@ -25,8 +27,8 @@ struct Total {
 #[derive(Default)]
 pub struct RecentPlacements {
     /// The totals that were written since `young_from_ms`, and those of the generation before.
-    young: BTreeMap<Key, Total>,
-    old: BTreeMap<Key, Total>,
+    young: HashMap<Key, Total, KeyState>,
+    old: HashMap<Key, Total, KeyState>,
     young_from_ms: u64,
 }
 
