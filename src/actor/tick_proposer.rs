@@ -29,7 +29,7 @@ use ractor::ActorRef;
 use tokio::time::{Duration, Instant};
 
 use super::supervisor::{ShardArgs, ShardMessage};
-use crate::shard::{Role, Shard, patience::WAIT_MAX_MS};
+use crate::shard::{Role, Shard, batching::WAIT_MAX_MS};
 
 /// Grants per entry; the rest waits for the next one. This and the limits below keep an entry far under its size limit.
 const GRANTS_PER_ENTRY: usize = 4_096;

@@ -133,7 +133,7 @@ async fn send(
         hurry?.cancelled().await;
         let mut request = Request::new(v1::ReportRequest { flush: true, ..v1::ReportRequest::default() });
         request.set_timeout(FLUSH_TIMEOUT);
-        // A node before version 0.6.0 refuses the flush. That error is harmless, because such a node holds no reports.
+        // If the flush fails, the report only waits for the end of its period.
         Box::pin(same_node.report(request)).await.ok()
     };
     let mut report = pin!(client.report(request));

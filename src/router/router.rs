@@ -66,7 +66,7 @@ impl Router {
         workload: Arc<Workload>,
     ) -> Arc<Self> {
         let Topology { host, clock, metrics, .. } = &*topology;
-        let settler = Settler::start(topology.clone(), &workload);
+        let settler = Settler::start(topology.clone());
         let collector = Collector::new(clock.clone());
         let collecting = host.tasks().vital("collect_outcomes", collector.clone().run(settler.clone()));
         let identity = host.identity();

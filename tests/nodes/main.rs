@@ -20,10 +20,10 @@ mod mutants;
 mod news;
 mod node;
 
+mod batching;
 mod overload;
 mod owners;
 mod partition;
-mod patience;
 mod register;
 mod reports;
 mod scores;

@@ -8,7 +8,7 @@ use std::{
 
 use andante_actor::{
     cell::HolderState,
-    shard::{Role, patience::WAIT_MAX_MS},
+    shard::{Role, batching::WAIT_MAX_MS},
 };
 use andante_api::v1;
 use andante_campaign::{
@@ -55,7 +55,7 @@ impl Situations {
 
     /// Marks what has happened during a patient report to this node.
     fn waited(&self, node: usize, token: TokenId, result: Option<&v1::OutcomeResult>, call: RangeInclusive<u64>) {
-        let wait = *call.start()..=call.start() + WAIT_MAX_MS / 2;
+        let wait = *call.start()..=call.start() + WAIT_MAX_MS;
         if result.is_none() && self.crashed_ms.get(&node).is_some_and(|at_ms| wait.contains(at_ms)) {
             self.markers.hit("crash-while-report-waited");
         }

@@ -82,10 +82,6 @@ impl Job {
     pub fn size(&self) -> usize {
         self.outcomes.len()
     }
-
-    pub(super) fn deadline(&self) -> Instant {
-        self.deadline
-    }
 }
 
 /// Jobs that get one result together.

@@ -4,13 +4,12 @@
 //! batches outcomes into log entries, which needs no actor.
 
 mod batch;
+pub mod batching;
 mod digests;
 pub mod failures;
 mod machine;
-pub mod patience;
 mod proposer;
 mod role;
-mod spacing;
 mod stranded;
 mod upcoming;
 pub mod work;
@@ -32,7 +31,6 @@ pub use self::{
     machine::{BookMachine, BookObserver},
     proposer::Proposer,
     role::Role,
-    spacing::Spacing,
     stranded::Stranded,
 };
 pub(crate) use self::{digests::Digests, upcoming::Upcoming};

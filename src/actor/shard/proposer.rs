@@ -1,9 +1,8 @@
 //! Batches a shard's outcomes into log entries.
 //!
 //! While one entry is being applied, the next one collects new outcomes. Under load, an entry therefore carries
-//! hundreds of them, and without load an outcome does not wait. Patient outcomes wait longer, as [`patience`]
-//! describes, and any other outcome takes them along. [`Spacing`] enlarges the entries of callers that do not say
-//! whether they are patient.
+//! hundreds of them, and without load an outcome does not wait. Patient outcomes wait longer, as [`batching`]
+//! describes, and any other outcome takes them along.
 //!
 //! Batches are made on the node that leads the shard (the router forwards
 //! outcomes to it). If the leader changes, the batch goes to the new one. Settling is idempotent, so a batch whose
@@ -11,10 +10,10 @@
 
 use std::sync::Arc;
 
-use andante_base::{clock::NodeClock, commands, metrics::Metrics, surface_list::CachedNames, work::Workload};
+use andante_base::{clock::NodeClock, commands, metrics::Metrics, surface_list::CachedNames};
 use andante_campaign::proto;
 use andante_cluster::{
-    NodeId, ShardId,
+    ShardId,
     env::{Backoff, queue_capacity},
     host::{Host, ProposeError},
     mutant,
@@ -28,8 +27,8 @@ use tokio::{
 };
 
 use super::{
-    Batch, Job, SettleResult, Settled, Shard, Spacing,
-    patience::{self, Urgency},
+    Batch, Job, SettleResult, Settled, Shard,
+    batching::{self, Urgency},
 };
 
 /// The most jobs that wait for one shard. Further ones are refused at once.
@@ -46,9 +45,6 @@ const ENTRIES_IN_FLIGHT: usize = 1;
 const STUCK_AFTER: Duration = Duration::from_millis(200);
 /// Entries in flight when some are stuck.
 const STUCK_ENTRIES: usize = 4;
-/// The longest time that an entry waits for the callers that were just answered. It also waits no longer than the
-/// previous entry took.
-const GATHER_MAX: Duration = Duration::from_millis(5);
 /// The timeout of one attempt. It covers an election, and still leaves time for a second attempt.
 const TRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between attempts whose result is unknown.
@@ -60,16 +56,12 @@ const REPLY_RESERVE: Duration = Duration::from_millis(1);
 struct Queued {
     job: Job,
     urgency: Urgency,
-    /// Until when it may wait for further jobs, if it is patient.
-    patient_until: Option<Instant>,
 }
 
 /// Writes outcomes to one shard's log. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer {
     queue: mpsc::Sender<Queued>,
-    node_id: NodeId,
-    clock: Arc<NodeClock>,
 }
 
 impl Proposer {
@@ -79,24 +71,17 @@ impl Proposer {
         shard: Arc<Shard>,
         clock: Arc<NodeClock>,
         metrics: Arc<Metrics>,
-        workload: Arc<Workload>,
-        spacing: Spacing,
     ) -> (Self, tokio::task::JoinHandle<()>) {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
-        let target = Target { host, shard, clock: clock.clone(), metrics, surfaces: CachedNames::default() };
-        (
-            Self { queue, node_id: target.host.identity().node_id, clock },
-            target.host.clone().tasks().vital("propose_outcomes", run(target, workload, spacing, jobs)),
-        )
+        let target = Target { host, shard, clock, metrics, surfaces: CachedNames::default() };
+        (Self { queue }, target.host.clone().tasks().vital("propose_outcomes", run(target, jobs)))
     }
 
     /// Applies outcomes of authenticated tokens, in order. If an entry is still in flight at the deadline, its result
     /// is unknown.
     pub async fn settle(&self, outcomes: Vec<proto::Outcome>, urgency: Urgency, deadline: Instant) -> SettleResult {
         let (job, result) = Job::new(outcomes, deadline);
-        let patient_until =
-            (urgency == Urgency::Patient).then(|| patience::next_entry(self.node_id, self.clock.now_ms()));
-        match self.queue.try_send(Queued { job, urgency, patient_until }) {
+        match self.queue.try_send(Queued { job, urgency }) {
             Ok(()) => result.await,
             Err(mpsc::error::TrySendError::Full(_)) => SettleResult::NotApplied("too many outcomes queued".into()),
             Err(mpsc::error::TrySendError::Closed(_)) => SettleResult::NotApplied("the node is stopping".into()),
@@ -113,61 +98,30 @@ struct Target {
     surfaces: CachedNames,
 }
 
-/// Decides when the next entry is proposed. Callers that just got an answer often report again at once. If the entry
-/// did not wait for them, the callers would split into two groups that alternate, each with its own entries.
-struct Gathering {
-    /// The number of jobs to wait for: those that were just answered, and those that arrived meanwhile.
-    jobs: usize,
-    /// An entry does not wait for longer.
-    until: Instant,
-}
-
-impl Gathering {
-    /// Starts to gather after an entry with `answered` jobs, during which `waiting` others arrived.
-    fn after(answered: usize, waiting: usize, took: Duration) -> Self {
-        // After an entry with a single caller, there is no group to wait for.
-        let jobs = if answered > 1 { answered + waiting } else { 1 };
-        Self { jobs, until: Instant::now() + took.min(GATHER_MAX) }
-    }
-
-    fn is_over(&self, waiting: usize) -> bool {
-        waiting >= self.jobs || Instant::now() >= self.until
-    }
-}
-
 /// The jobs for the next entry.
 #[derive(Default)]
 struct Waiting {
     jobs: Vec<Job>,
     outcomes: usize,
-    /// The number of jobs that are not patient.
-    urgent: usize,
     has_immediate: bool,
-    /// When the first of the patient ones must leave.
-    patient_until: Option<Instant>,
+    /// When their entry is due. It is `None` without a job.
+    due: Option<Instant>,
 }
 
 impl Waiting {
-    fn add(&mut self, Queued { job, urgency, patient_until }: Queued) {
+    fn add(&mut self, Queued { job, urgency }: Queued, now: Instant) {
         self.outcomes += job.size();
         self.jobs.push(job);
-        self.urgent += usize::from(urgency != Urgency::Patient);
         self.has_immediate |= urgency == Urgency::Immediate;
-        self.patient_until = self.patient_until.into_iter().chain(patient_until).min();
-    }
-
-    /// When their entry is due, or `None` if there is no job. `spaced` is the end of the current gap.
-    fn due(&self, gathering: &Gathering, spaced: Instant, now: Instant) -> Option<Instant> {
-        if self.urgent > 0 {
-            let gathered = if gathering.is_over(self.urgent) { now } else { gathering.until };
-            return Some(if self.has_immediate { gathered } else { gathered.max(spaced) });
+        if self.has_immediate || self.outcomes >= ENOUGH_OUTCOMES {
+            self.due = Some(now);
+        } else if self.due.is_none() {
+            self.due = Some(now + Duration::from_millis(batching::ARRIVAL_MS));
         }
-        let is_full = self.outcomes >= ENOUGH_OUTCOMES || self.jobs.len() >= BATCH_JOBS;
-        self.patient_until.map(|until| if is_full { now } else { until })
     }
 }
 
-async fn run(target: Target, workload: Arc<Workload>, mut spacing: Spacing, mut queue: mpsc::Receiver<Queued>) {
+async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
     let mut in_flight = FuturesUnordered::new();
     let mut waiting = Waiting::default();
     let mut received = Vec::new();
@@ -175,16 +129,16 @@ async fn run(target: Target, workload: Arc<Workload>, mut spacing: Spacing, mut 
     // When the entries in flight count as stuck.
     let mut stuck_at = Instant::now();
     let mut in_flight_max = ENTRIES_IN_FLIGHT;
-    let mut gathering = Gathering { jobs: 1, until: Instant::now() };
     while open || !in_flight.is_empty() || !waiting.jobs.is_empty() {
         let has_room = in_flight.len() < in_flight_max;
         let now = Instant::now();
-        let due = waiting.due(&gathering, spacing.until(), now).filter(|_| has_room);
+        let due = if has_room { waiting.due } else { None };
         if due.is_some_and(|due| now >= due || !open) {
             stuck_at = now + STUCK_AFTER;
-            spacing.proposed(now, workload.scores_arrive());
-            let Waiting { jobs, urgent, .. } = std::mem::take(&mut waiting);
-            in_flight.extend(Batch::divide(jobs).into_iter().map(|batch| propose(&target, batch, urgent)));
+            let Waiting { jobs, has_immediate, .. } = std::mem::take(&mut waiting);
+            for batch in Batch::divide(jobs) {
+                in_flight.push(propose(&target, batch, has_immediate));
+            }
             continue;
         }
         let free = BATCH_JOBS - waiting.jobs.len();
@@ -193,15 +147,11 @@ async fn run(target: Target, workload: Arc<Workload>, mut spacing: Spacing, mut 
                 open = count > 0;
                 let now = Instant::now();
                 for queued in received.drain(..) {
-                    if queued.urgency == Urgency::Unstated {
-                        spacing.arrived(now, queued.job.size(), queued.job.deadline());
-                    }
-                    waiting.add(queued);
+                    waiting.add(queued, now);
                 }
             }
-            Some((answered, took)) = in_flight.next(), if !in_flight.is_empty() => {
+            Some(()) = in_flight.next(), if !in_flight.is_empty() => {
                 if in_flight.is_empty() {
-                    gathering = Gathering::after(answered, waiting.urgent, took);
                     in_flight_max = ENTRIES_IN_FLIGHT;
                 }
             }
@@ -213,20 +163,17 @@ async fn run(target: Target, workload: Arc<Workload>, mut spacing: Spacing, mut 
     }
 }
 
-/// Proposes a batch until its result is known or all its jobs are past their deadlines. Returns the number of `urgent`
-/// jobs that were proposed at the same time, and how long the batch took.
-async fn propose(target: &Target, batch: Batch, urgent: usize) -> (usize, Duration) {
-    let begun = Instant::now();
-    if urgent == 0 && mutant!(PatientReportLost) {
+async fn propose(target: &Target, batch: Batch, has_immediate: bool) {
+    if !has_immediate && mutant!(PatientReportLost) {
         let size = batch.size();
         let reply = proto::Reply { outcomes: vec![proto::OutcomeStatus::Recorded.into(); size], ..Default::default() };
         batch.reply(decode_reply(target.shard.id, &reply.encode_to_vec(), size, false));
     } else {
         settle_all(target, batch).await;
     }
-    (urgent, begun.elapsed())
 }
 
+/// Proposes a batch until its result is known or all its jobs are past their deadlines.
 async fn settle_all(target: &Target, mut batch: Batch) {
     let Target { host, shard, clock, metrics, surfaces } = target;
     let local = &shard.local;
@@ -283,36 +230,23 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_entry_waits_for_callers_that_were_just_answered_but_not_for_long() {
-        let took = Duration::from_millis(3);
-        assert!(Gathering::after(1, 0, took).is_over(1), "a single caller has nobody to wait for");
-        let gathering = Gathering::after(4, 2, took);
-        assert!(!gathering.is_over(5) && gathering.is_over(6));
-        tokio::time::advance(took).await;
-        assert!(gathering.is_over(1), "some did not come again");
-        let gathering = Gathering::after(4, 0, Duration::from_secs(1));
-        tokio::time::advance(GATHER_MAX).await;
-        assert!(gathering.is_over(1), "however long the entry before took");
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn an_entry_is_due_when_its_most_urgent_job_is_or_when_it_is_full() {
-        use Urgency::{Immediate, Patient, Unstated};
-        let now = Instant::now();
-        let after = |ms| now + Duration::from_millis(ms);
-        let due = |jobs: &[(usize, Urgency, Option<u64>)]| {
+        use Urgency::{Immediate, Patient};
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        // The jobs arrive one millisecond apart.
+        let due = |jobs: &[(usize, Urgency)]| {
             let mut waiting = Waiting::default();
-            for &(size, urgency, patient_ms) in jobs {
-                let (job, _result) = Job::new(vec![proto::Outcome::default(); size], after(1_000));
-                waiting.add(Queued { job, urgency, patient_until: patient_ms.map(after) });
+            for (arrived_ms, &(size, urgency)) in (0..).zip(jobs) {
+                let (job, _result) = Job::new(vec![proto::Outcome::default(); size], at(1_000));
+                waiting.add(Queued { job, urgency }, at(arrived_ms));
             }
-            waiting.due(&Gathering { jobs: 1, until: now }, after(7), now)
+            waiting.due
         };
-        let patient = (1, Patient, Some(20));
         assert_eq!(due(&[]), None);
-        assert_eq!(due(&[patient, (1, Patient, Some(270))]), Some(after(20)));
-        assert_eq!(due(&[patient, (1, Unstated, None)]), Some(after(7)));
-        assert_eq!(due(&[patient, (1, Unstated, None), (1, Immediate, None)]), Some(now));
-        assert_eq!(due(&[patient, (ENOUGH_OUTCOMES - 1, Patient, Some(20))]), Some(now));
+        assert_eq!(due(&[(1, Patient), (1, Patient)]), Some(at(batching::ARRIVAL_MS)));
+        assert_eq!(due(&[(1, Patient), (1, Immediate)]), Some(at(1)));
+        assert_eq!(due(&[(1, Immediate), (1, Patient)]), Some(at(1)));
+        assert_eq!(due(&[(1, Patient), (ENOUGH_OUTCOMES - 1, Patient)]), Some(at(1)));
     }
 }

@@ -297,7 +297,7 @@ async fn a_leader_closes_by_the_current_cluster_settings_once_they_are_confirmed
     stage.tick();
     stage.until("it closes", || stage.metrics.allowances_closed.get() == 1).await;
     let lag_ms = stage.clock.now_ms() - stage.shard.book().shard_time_ms();
-    assert!(lag_ms >= crate::shard::patience::WAIT_MAX_MS, "a waiting report must not become late: {lag_ms} ms");
+    assert!(lag_ms >= crate::shard::batching::WAIT_MAX_MS, "a waiting report must not become late: {lag_ms} ms");
 }
 
 #[tokio::test(start_paused = true)]

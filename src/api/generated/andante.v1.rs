@@ -13811,9 +13811,8 @@ pub struct ReportRequest {
     /// Lets the events wait for those of other callers, so that they share log entries. This saves most of the cluster's
     /// cost of a small report. Set it whenever no listener is waiting for the reply.
     ///
-    /// The wait is usually up to a quarter of a second, and never more than half a second. It makes no event late, and the
-    /// reply still comes after the events are durable. The events do not wait if the call's deadline is less than 0.9 seconds
-    /// away.
+    /// The wait is at most half a second. It makes no event late, and the reply still comes after the events are durable.
+    /// The events do not wait if the call's deadline is less than 0.9 seconds away.
     #[prost(bool, tag = "2")]
     pub patient: bool,
     /// Ends the wait of all patient reports that this node holds. The events of this call do not wait either.

@@ -103,7 +103,7 @@ impl Load {
         }
     }
 
-    pub(super) fn scores_arrive(&self) -> bool {
+    fn scores_arrive(&self) -> bool {
         self.quiet_probes.load(Relaxed) < QUIET_PROBES
     }
 

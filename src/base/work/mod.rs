@@ -193,11 +193,6 @@ impl Workload {
         self.load.note_score();
     }
 
-    /// Whether there was a score within the last second.
-    pub fn scores_arrive(&self) -> bool {
-        self.load.scores_arrive()
-    }
-
     /// Whether the node refuses the slates that would wait too long.
     #[inline]
     pub fn is_overloaded(&self) -> bool {

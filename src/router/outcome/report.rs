@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use andante_actor::shard::{
     SettleResult, Settled,
-    patience::{self, Urgency},
+    batching::{self, Urgency},
 };
 use andante_api::{
     STREAM_MAX_MS, placement_id,
@@ -55,14 +55,13 @@ impl Router {
         if request.flush {
             self.collector.flush();
         }
-        let waits = request.patient && !request.flush && patience::can_wait(deadline);
-        let urgency = if request.flush { Urgency::Immediate } else { Urgency::Unstated };
+        let waits = request.patient && !request.flush && batching::can_wait(deadline);
         let settled = join_all(groups.into_iter().map(|(shard, Group { positions, outcomes })| {
             let settled = match waits {
                 true => {
                     Either::Left(self.collector.hold(shard, self.topology.shards.leader(shard), outcomes, deadline))
                 }
-                false => Either::Right(self.settler.settle(shard, outcomes, urgency, deadline)),
+                false => Either::Right(self.settler.settle(shard, outcomes, Urgency::Immediate, deadline)),
             };
             settled.map(|settled| (positions, settled))
         }));

@@ -1,4 +1,4 @@
-//! Holds the outcomes that nobody is waiting for, and sends them to their leaders together. [`patience`] has the times.
+//! Holds the outcomes that nobody is waiting for, and sends them to their leaders together. [`batching`] has the times.
 //!
 //! The outcomes for all shards of one leader leave at the same moment, so they share one message between the nodes.
 
@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use andante_actor::shard::{
     Batch, Job, SettleResult,
-    patience::{self, Urgency},
+    batching::{self, Urgency},
 };
 use andante_base::clock::NodeClock;
 use andante_campaign::proto::Outcome;
@@ -89,7 +89,7 @@ impl Collector {
         let leader = leader.unwrap_or_default();
         let held = state.held.entry(leader).or_insert_with(|| {
             self.rescheduled.notify_one();
-            let departure = patience::next_departure(leader, self.clock.now_ms());
+            let departure = batching::next_departure(leader, self.clock.now_ms());
             Held { jobs: BTreeMap::new(), departure, urgency: Urgency::Patient }
         });
         held.jobs.entry(shard).or_default().push(job);
@@ -203,7 +203,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn outcomes_leave_at_once_after_a_flush_or_when_there_are_enough_and_posts_are_bounded() {
         let collector = collector();
-        let latest = Instant::now() + Duration::from_millis(patience::WAIT_MAX_MS);
+        let latest = Instant::now() + Duration::from_millis(batching::WAIT_MAX_MS);
         let post = |count| {
             (0..count).for_each(|at| collector.post(ShardId(at as u32 % 2), Some(at as NodeId % 2), Outcome::default()))
         };

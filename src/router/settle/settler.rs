@@ -9,11 +9,8 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use andante_actor::shard::{Proposer, SettleResult, Settled, Spacing, patience::Urgency};
-use andante_base::{
-    telemetry::{CallSpan, continue_trace},
-    work::Workload,
-};
+use andante_actor::shard::{Proposer, SettleResult, Settled, batching::Urgency};
+use andante_base::telemetry::{CallSpan, continue_trace};
 use andante_campaign::proto;
 use andante_cluster::{
     NodeId, ShardId,
@@ -50,12 +47,9 @@ pub(crate) struct Settler {
 
 impl Settler {
     /// Starts the proposers of all shards.
-    pub(crate) fn start(topology: Arc<Topology>, workload: &Arc<Workload>) -> Arc<Self> {
+    pub(crate) fn start(topology: Arc<Topology>) -> Arc<Self> {
         let Topology { host, shards, clock, metrics, .. } = &*topology;
-        let now = Instant::now();
-        let start = |shard| {
-            Proposer::start(host.clone(), shard, clock.clone(), metrics.clone(), workload.clone(), Spacing::new(now))
-        };
+        let start = |shard| Proposer::start(host.clone(), shard, clock.clone(), metrics.clone());
         let proposers = shards.iter().cloned().map(start).collect();
         Arc::new(Self { topology, proposers })
     }
@@ -116,16 +110,9 @@ impl Settler {
         let ask = async {
             let mut trace: HashMap<String, String> = HashMap::new();
             continue_trace(&mut trace);
-            let patient = urgency == Urgency::Patient;
-            let immediate = urgency == Urgency::Immediate;
-            let settle = v1::SettleRequest {
-                shard: shard.0,
-                outcomes: outcomes.to_vec(),
-                timeout_micros,
-                trace,
-                patient,
-                immediate,
-            };
+            let ends_period = urgency == Urgency::Patient;
+            let outcomes = outcomes.to_vec();
+            let settle = v1::SettleRequest { shard: shard.0, outcomes, timeout_micros, trace, ends_period };
             let question = v1::Question { question: Some(question::Question::Settle(settle)) };
             self.topology.host.ask(node, Bytes::from(question.encode_to_vec()), deadline).await
         };
@@ -229,11 +216,7 @@ impl Settler {
     async fn settle_for_peer(&self, settle: v1::SettleRequest, now: Instant) -> SettleResult {
         let deadline = now + Duration::from_micros(settle.timeout_micros).min(TIMEOUT_MAX);
         let span = CallSpan::of_node(SETTLE, &settle.trace);
-        let urgency = match (settle.immediate, settle.patient) {
-            (true, _) => Urgency::Immediate,
-            (false, true) => Urgency::Patient,
-            (false, false) => Urgency::Unstated,
-        };
+        let urgency = if settle.ends_period { Urgency::Patient } else { Urgency::Immediate };
         let result = match self.proposer(ShardId(settle.shard)) {
             // If another node leads by now, the proposer forwards them.
             Some(proposer) => proposer.settle(settle.outcomes, urgency, deadline).await,

@@ -1412,12 +1412,9 @@ pub struct SettleRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// True if the outcomes may wait for the leader's next entry of patient reports. An older leader ignores it.
-    #[prost(bool, tag = "5")]
-    pub patient: bool,
-    /// True if the outcomes must not wait for those of other callers. An older leader ignores it.
-    #[prost(bool, tag = "6")]
-    pub immediate: bool,
+    /// True if the outcomes were held until the end of a period, so that those of the other nodes arrive within a moment.
+    #[prost(bool, tag = "7")]
+    pub ends_period: bool,
 }
 /// The result.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

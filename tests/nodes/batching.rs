@@ -1,6 +1,6 @@
 //! Patient reports and the posts for lift: how many log entries they take, and what happens to them when nodes stop.
 
-use andante_actor::shard::patience::WAIT_MAX_MS;
+use andante_actor::shard::batching::PERIOD_MS;
 use andante_api::v1::{self, OutcomeStatus};
 use andante_campaign::{proto::Spec, token::campaign_key};
 use andante_cluster::ShardId;
@@ -35,9 +35,9 @@ fn entries(trio: &Trio) -> u64 {
     trio.running().into_iter().map(|i| trio.node(i).metrics().propose.count()).sum()
 }
 
-/// The periods that the time since then can touch. A period is half of the longest wait.
+/// The periods that the time since then can touch.
 fn periods_since(begun: Instant) -> u64 {
-    2 * begun.elapsed().as_millis() as u64 / WAIT_MAX_MS + 2
+    begun.elapsed().as_millis() as u64 / PERIOD_MS + 2
 }
 
 /// Takes as long as a log entry, so that the next outcome could not share the entry of the previous one by chance.
