@@ -43,7 +43,7 @@ const CLIENTS_FINISHED_MS: u64 = 300_000;
 const PROPAGATED_MS: u64 = 10_000;
 /// Time for ticks, elections and syncs, added to the longest lifetime of an allowance.
 const SLACK_MS: u64 = 20_000;
-/// The architecture page allows a quiet follower to report its last traffic 50 seconds late. The leader may then keep a
+/// The router's README allows a quiet follower to report its last traffic 50 seconds late. The leader may then keep a
 /// standby allowance for as long again. This is not the product's constant, so that a fault there cannot extend it.
 const UNREPORTED_MS: u64 = 2 * 50_000;
 

@@ -321,6 +321,7 @@ async fn the_unissued_tokens_of_a_crashed_node_are_no_missing_reports() {
         fixture.place(&fixture::request(track)).await;
     }
     close_allowances().await;
-    let said = until_warns(&fixture.node, &["reports_stopped"]).await;
+    // No request has come while the allowances closed, which the funnel notices too.
+    let said = until_warns(&fixture.node, &["funnel_doubtful", "reports_stopped"]).await;
     assert!(said.contains(": 25 placements of the campaign") && said.contains("1 other campaign"), "{said}");
 }
