@@ -260,7 +260,9 @@ fn suggest_goals(solver: &Solver, with: &Solution, without: Option<&Solution>, p
         let kept = prediction.deliverable_plays.min(solver.market.campaigns[number].booked_plays);
         let when_full = predict_one(solver, &after, number, true).supply.unwrap_or_default();
         let fitting = kept + room * (when_full.expected - kept);
-        prediction.deliverable_plays = fitting.min(when_full.low).max(kept).floor();
+        // The campaigns that are expected later may leave less than a full surface does.
+        let likely = when_full.low.min(prediction.deliverable_plays);
+        prediction.deliverable_plays = fitting.min(likely).max(kept).floor();
         prediction.sold_out = sold_out.into_iter().cloned().collect();
     }
 }

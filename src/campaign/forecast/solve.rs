@@ -59,6 +59,12 @@ pub(super) enum Scenario {
     FullWith,
 }
 
+impl Scenario {
+    fn is_full(self) -> bool {
+        matches!(self, Self::FullWithout | Self::FullWith)
+    }
+}
+
 /// What one campaign gets in a settled market.
 #[derive(Clone, Default)]
 pub(super) struct Standing {
@@ -254,7 +260,7 @@ impl<'a> Solver<'a> {
             state.allowed.clone_from(&similar.allowed);
             state.ceilings = similar.ceilings.iter().map(|dials| dials.map(|dial| Dial::at(dial.value))).collect();
         }
-        let is_full = matches!(scenario, Scenario::FullWithout | Scenario::FullWith);
+        let is_full = scenario.is_full();
         if is_full {
             for (surface, [of_paid, _]) in state.ceilings.iter_mut().enumerate() {
                 *of_paid = Dial::at(self.full_ceiling(surface));
@@ -341,7 +347,10 @@ impl<'a> Solver<'a> {
             false => u8::MAX,
         };
         let boost = |bidder: usize| state.boosts[bidder] * if bidder < campaigns { 1.0 } else { state.response.value };
+        // The ceilings of full surfaces already allow for later bookings, and only real ones can sell a surface out.
+        let is_full = state.scenario.is_full();
         let wanted = |bid: &Bid| match bid.bidder {
+            _ if is_full && bid.is_assumed => 0.0,
             bidder if !acts(bidder) || bid.draw >= state.allowed[bidder] => 0.0,
             bidder => boost(bidder),
         };

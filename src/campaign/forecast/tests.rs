@@ -689,6 +689,33 @@ fn labels_that_book_their_suggestions_in_turn_all_get_them_until_the_surface_is_
 }
 
 #[test]
+fn a_surface_is_sold_out_only_while_the_booked_campaigns_run() {
+    let mut world = World::new(20, 0.0);
+    world.count(4_000, SLATE);
+    let evidence = world.evidence();
+    let mut market = world.market(vec![world.campaign((0..TRACKS).step_by(20), 4_000)]);
+    market.cost_limits.insert(surface_hash("radio"), Limits { cost: 0.01, displaced_share: 0.25 });
+    let booked = Bidder { end_ms: world.now_ms + HOUR_MS, ..world.campaign((1..TRACKS).step_by(2), 0).bidder };
+    market.bystanders.push(Bystander { bidder: booked, boost: 1.0, wins_per_ms: f64::INFINITY, protects: true });
+    for (start_ms, length_ms, is_sold_out) in [
+        (0, HOUR_MS, true),
+        (2 * HOUR_MS, HOUR_MS, false),
+        (2 * DAY_MS, HOUR_MS, false),
+        (50 * DAY_MS, 7 * DAY_MS, false),
+        (0, 30 * DAY_MS, false),
+    ] {
+        let flight = &mut market.campaigns[0].bidder;
+        flight.start_ms = world.now_ms + start_ms;
+        flight.end_ms = flight.start_ms + length_ms;
+        let prediction = predict(&evidence, &market).predictions.remove(0);
+        let seen = format!("{length_ms} ms after {start_ms} ms: {} plays", prediction.deliverable_plays);
+        assert_eq!(!prediction.sold_out.is_empty(), is_sold_out, "{seen}");
+        assert_eq!(prediction.deliverable_plays == 0.0, is_sold_out, "{seen}");
+        assert!(prediction.deliverable_plays <= prediction.supply.unwrap().low, "{seen}");
+    }
+}
+
+#[test]
 fn a_suggestion_leaves_a_cheaper_rival_what_it_has_booked() {
     let mut world = World::new(20, 0.0);
     world.count(4_000, SLATE);
