@@ -33,6 +33,8 @@ pub const OWN_BLOCK: &str = "The block is the owner's own. Remove it, or choose 
 pub const OWN_OPT_IN: &str = "Withdraw these tracks from the opt-in, choose other tracks, or lower the budget.";
 /// The advice for a campaign that cannot make up for a pause or a late booking.
 pub const LOST_TIME: &str = "Set a later last day, or lower the budget.";
+/// The advice for a finished campaign whose tracks had no requests for a long time. A lifted block leaves no record.
+pub const SILENCE: &str = "If they were not blocked, add tracks that are played more often.";
 /// The advice for a campaign whose impressions are not reported.
 pub const NO_IMPRESSIONS: &str =
     "Have the ranker report impressions or send last reports, and request only the slates that it will show.";
@@ -91,12 +93,17 @@ pub struct Restrictions {
     pub highest_boost_cap: bool,
     /// Its frequency cap is the highest that is allowed.
     pub highest_frequency_cap: bool,
+    /// The window of its frequency cap is the shortest that is allowed.
+    pub shortest_window: bool,
+    /// Its owner has terms, which fix the hold time and the minimum stream.
+    pub fixed_times: bool,
 }
 
 impl Restrictions {
     /// Those of a campaign whose owner has these terms in force.
     pub fn of(spec: &Spec, terms: Option<&OwnerTerms>) -> Self {
         let max_boost_cap = terms.map_or(BOOST_CAP_MAX, OwnerTerms::max_boost_cap);
+        let fixed_times = terms.is_some();
         let terms = terms.copied().unwrap_or_default();
         let max_price_micros = terms.max_price_micros();
         let max_frequency_cap = terms.max_frequency_cap();
@@ -109,6 +116,8 @@ impl Restrictions {
             highest_price: spec.counts_plays || max_price_micros > 0 && spec.price_micros >= max_price_micros,
             highest_boost_cap: spec.boost_cap >= max_boost_cap,
             highest_frequency_cap: max_frequency_cap > 0 && spec.frequency_cap >= max_frequency_cap,
+            shortest_window: max_frequency_cap > 0 && spec.frequency_window_ms <= terms.min_frequency_window_ms(),
+            fixed_times,
         }
     }
 }
@@ -134,6 +143,13 @@ pub fn fitted(condition: DeliveryCondition, has: Restrictions) -> Advice {
             ..usual
         },
         FrequencyCap if has.highest_frequency_cap => only(WIDEN),
+        ListenerLimit if has.shortest_window => {
+            Advice { technical: "Let the rankers send each listener's history.", ..usual }
+        }
+        OutcomesInTime if has.fixed_times => Advice { technical: "Have the ranker report sooner.", ..usual },
+        MoneyFree if has.fixed_times => {
+            Advice { technical: "Have the ranker send last reports and release unused placements.", ..usual }
+        }
         TrackQuality if !has.floor => Advice { technical: "Promote other tracks.", ..usual },
         FrequencyCap if !has.markets => only("Raise the frequency cap."),
         EnoughTraffic => {
@@ -301,8 +317,14 @@ mod tests {
             min_relative_floor: Some(0.5),
             ..OwnerTerms::default()
         };
-        for words in ["raise the price", "raise the boost cap", "raise the frequency cap", "lower its relevance floor"]
-        {
+        for words in [
+            "raise the price",
+            "raise the boost cap",
+            "raise the frequency cap",
+            "lower its relevance floor",
+            "the hold time",
+            "shorten the cap's window",
+        ] {
             let is_advised = |terms: Option<&OwnerTerms>| {
                 let mut all = String::new();
                 for condition in (0..256).filter_map(|number| DeliveryCondition::try_from(number).ok()) {

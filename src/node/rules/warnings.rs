@@ -180,7 +180,7 @@ fn short_hold(spec: &Spec) -> Option<String> {
     } else if spec.billable() == Kind::Stream && hold_ms < usual_ms {
         Some(format!(
             "the hold time is {hold}, which is shorter than a typical track. A stream that is reported when the track \
-             ends will not be billed. Use at least {usual}, or {default} if tracks are queued half an hour ahead"
+             ends will not be billed. That takes at least {usual}, or {default} if tracks are queued half an hour ahead"
         ))
     } else {
         None
@@ -199,7 +199,7 @@ fn short_flight(spec: &Spec) -> Option<String> {
         Some(format!(
             "only about {}% of the budget can be spent, or {}% if the ranker marks the last report of each play. The \
              money of a skipped placement otherwise stays reserved for the hold time of {} seconds, and the flight lasts \
-             {} seconds. A longer flight or a shorter hold time also helps",
+             {} seconds. A longer flight also helps",
             percent(if_held),
             percent(if_released),
             spec.hold_ms / 1_000,
@@ -299,6 +299,7 @@ mod tests {
             let text = warnings(&spec(flight_ms, HOLD_DEFAULT_MS, 0.5)).concat();
             let expected = format!("only about 50% of the budget can be spent, or {with_last_reports}% if the ranker");
             assert!(text.starts_with(&expected), "{text}");
+            assert!(text.ends_with(". A longer flight also helps"), "terms may fix the hold time: {text}");
         }
         assert_eq!(warnings(&spec(600_000, 300_000, 0.5)), [""; 0]);
     }
