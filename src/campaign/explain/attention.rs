@@ -6,7 +6,9 @@ use super::pace::ON_PLAN_SHARE;
 use crate::{day::DAY_MS, traffic::HOUR_MS};
 
 /// A campaign is flagged if its projection is below this share of its budget.
-const SHORT_BELOW: f64 = 0.9;
+pub const SHORT_BELOW: f64 = 0.9;
+/// It stays flagged until its projection reaches this share.
+pub const RECOVERED_FROM: f64 = ON_PLAN_SHARE;
 /// A campaign is far behind below this share of its plan.
 const FAR_BEHIND_BELOW: f64 = 0.8;
 /// It must also lack this many standard deviations of a random count.
@@ -15,7 +17,7 @@ const FAR_BEHIND_DEVIATIONS: f64 = 3.0;
 /// Whether a campaign with this projection leaves much of its budget unspent. All amounts are plays. A flag lasts until
 /// the projection is on plan, so that it does not come and go.
 pub fn falls_short(projected: f64, budget: f64, was_flagged: bool) -> bool {
-    let share = if was_flagged { ON_PLAN_SHARE } else { SHORT_BELOW };
+    let share = if was_flagged { RECOVERED_FROM } else { SHORT_BELOW };
     // A small budget misses by its square root by chance.
     projected < share * budget && budget - projected > budget.sqrt()
 }

@@ -100,6 +100,11 @@ impl Hindrances {
         longest.filter(|(_, ms)| *ms > 0.0).map(|(number, _)| STORED[usize::from(number)])
     }
 
+    /// Whether a time without candidates has kept the campaign behind its plan.
+    pub fn has_silence(&self) -> bool {
+        (0..KEPT).any(|at| STORED[usize::from(self.reasons[at])] == LostReason::NoTraffic && self.blocked_ms[at] > 0.0)
+    }
+
     /// These, or those of the checkpoint if it is newer. It is `None` if the checkpoint is from a release that did not
     /// count them.
     pub fn or_newer(self, control: Option<&Control>) -> Option<Self> {
@@ -150,6 +155,12 @@ mod tests {
             assert_eq!(hindered(hours).main(0, end * HOUR_MS), Some(expected), "{hours:?}");
         }
         assert_eq!(Hindrances { until_ms: HOUR_MS, ..Hindrances::default() }.main(0, HOUR_MS), None);
+    }
+
+    #[test]
+    fn a_silence_is_known_even_if_another_reason_has_lasted_longer() {
+        assert!(hindered(&[(NoTraffic, 1), (LittleTraffic, 2)]).has_silence());
+        assert!(!hindered(&[(LittleTraffic, 2)]).has_silence());
     }
 
     #[test]

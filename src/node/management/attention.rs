@@ -24,7 +24,7 @@ use andante_campaign::{
     book::CampaignState,
     explain::{
         LostReason,
-        attention::{can_judge, falls_short, is_far_behind},
+        attention::{RECOVERED_FROM, SHORT_BELOW, can_judge, falls_short, is_far_behind},
         projection::{Basis, Delivery},
     },
     forecast::{Interval, Outlook},
@@ -193,6 +193,21 @@ fn share_if_far_behind(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> 
     None
 }
 
+/// The end of a sentence about the share that a flagged campaign delivers. It explains a figure that seems too high for a
+/// flag.
+fn short_share(share: f64, whole: &str) -> String {
+    let figure = percent::<0>(share);
+    let short = percent::<0>(SHORT_BELOW);
+    let recovered = percent::<0>(RECOVERED_FROM);
+    let is_rounded_up = figure == recovered || figure == short && share < SHORT_BELOW;
+    let under = if is_rounded_up { "just under " } else { "" };
+    let mut words = format!("{under}{figure} of its {whole}.");
+    if share >= SHORT_BELOW {
+        words += &format!(" It was below {short} earlier, and needs attention until it reaches {recovered}.");
+    }
+    words
+}
+
 fn scaled(outlook: Outlook, factor: f64) -> Outlook {
     let Interval { low, expected, high } = outlook.plays;
     Outlook { plays: Interval { low: low * factor, expected: expected * factor, high: high * factor }, ..outlook }
@@ -303,23 +318,22 @@ impl Campaigns {
     pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
         let trouble = self.trouble(campaign, shard, now_ms)?;
         let whole = whole(campaign);
-        let percent = percent::<0>;
         let with_cause = |statement: String, lag: Lag| {
-            let limit = self.flags.of(campaign, shard).and_then(|judgement| Some(judgement.offered_per_ms?.limit));
-            let cause = self.cause(campaign, shard, lag, limit, now_ms);
-            (format!("{statement} {}", cause.sentences), cause.remedy)
+            let offered_per_ms = self.flags.of(campaign, shard).and_then(|judgement| judgement.offered_per_ms);
+            let cause = self.cause(campaign, shard, lag, offered_per_ms, now_ms);
+            (format!("{statement} {}", cause.sentences("is")), cause.remedy)
         };
         let (reason, advice) = match trouble {
             Trouble::Blocked(why) => (format!("It cannot deliver, because {why}."), self.remedy_for_block(campaign)),
             Trouble::Quarantined => ("It has stopped after a failure. Pause and resume it to restart it.".into(), ""),
             Trouble::LowCap(share) => {
-                (format!("Its daily cap allows only {} of its {whole}.", percent(share)), advice::CAP_WAS_TOO_LOW)
+                (format!("Its daily cap allows only {}", short_share(share, whole)), advice::CAP_WAS_TOO_LOW)
             }
             Trouble::Behind(share) => {
-                with_cause(format!("It has delivered {} of its plan so far.", percent(share)), Lag::SoFar(share))
+                with_cause(format!("It has delivered {} of its plan so far.", percent::<0>(share)), Lag::SoFar(share))
             }
             Trouble::Short { share, .. } => {
-                with_cause(format!("It is expected to deliver {} of its {whole}.", percent(share)), Lag::AtEnd(share))
+                with_cause(format!("It is expected to deliver {}", short_share(share, whole)), Lag::AtEnd(share))
             }
         };
         Some(Attention { kind: trouble.kind().into(), reason, advice: advice.to_owned() })
@@ -474,5 +488,24 @@ impl Sums {
         self.booked_micros = self.booked_micros.saturating_add_unsigned(booked_micros);
         let unspent_micros = campaigns.unspent_micros(campaign, shard, trouble);
         self.unspent_micros = self.unspent_micros.saturating_add_unsigned(unspent_micros);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_figure_contradicts_the_rule_for_a_flag() {
+        let rule = " It was below 90 % earlier, and needs attention until it reaches 95 %.";
+        for (share, figure, rule) in [
+            (0.6, "60 %", ""),
+            (0.897, "just under 90 %", ""),
+            (0.9, "90 %", rule),
+            (0.92, "92 %", rule),
+            (0.947, "just under 95 %", rule),
+        ] {
+            assert_eq!(short_share(share, "budget"), format!("{figure} of its budget.{rule}"));
+        }
     }
 }

@@ -12,7 +12,7 @@ use andante_base::{
 use andante_campaign::{
     book::CampaignState,
     explain::{Hindrances, LostReason, Pace},
-    forecast::Limit,
+    forecast::{Limit, Outlook},
     goal::Goal,
     pacing::Settings,
     proto::{Spec, State},
@@ -31,9 +31,13 @@ use super::{
 };
 use crate::reports::explanation::why_blocked;
 
-/// Lost time or a daily cap is the main cause if it explains this share of the missing plays.
+/// A loss is the main cause if it explains this share of the missing plays.
 const EXPLAINED_SHARE: f64 = 0.5;
+/// An opt-in may take this share of a campaign's plays before the actor or the forecast names it.
+const UNNOTICED_OPT_IN_SHARE: f64 = 0.5;
 const OWN_OPT_IN: &str = "A campaign never pays for plays that its owner's opt-in gives the same tracks.";
+/// A lifted block leaves no record, and the actor cannot tell it from a time without requests.
+const SILENCE: &str = "the time in which its tracks were blocked or did not come up";
 
 /// How much a campaign delivers.
 #[derive(Clone, Copy, Debug)]
@@ -44,10 +48,59 @@ pub(super) enum Lag {
     AtEnd(f64),
 }
 
-/// Why a campaign needs attention, and what its owner can do.
+impl Lag {
+    /// Whether the loss of this share of a campaign's opportunities is enough to be the main cause.
+    fn is_explained_by(self, lost_share: f64) -> bool {
+        match self {
+            // Nothing is known of its rate, so it might have kept to its plan.
+            Self::SoFar(share) => lost_share >= EXPLAINED_SHARE * (1.0 - share),
+            // It would have delivered from the lost opportunities as it does from the rest.
+            Self::AtEnd(share) => {
+                share * lost_share / (1.0 - lost_share).max(f64::MIN_POSITIVE) >= EXPLAINED_SHARE * (1.0 - share)
+            }
+        }
+    }
+
+    /// The end of the time that the share is about.
+    fn until_ms(self, spec: &Spec, now_ms: u64) -> u64 {
+        match self {
+            Self::SoFar(_) => now_ms,
+            Self::AtEnd(_) => spec.end_ms,
+        }
+    }
+}
+
+/// Why a campaign lags, and what its owner can do.
 pub(super) struct Cause {
-    pub(super) sentences: String,
+    condition: Condition,
+    /// A noun phrase.
+    phrase: String,
+    /// A further sentence.
+    note: Option<&'static str>,
     pub(super) remedy: &'static str,
+}
+
+impl Cause {
+    fn new(condition: Condition, phrase: &str, remedy: &'static str) -> Self {
+        Self { condition, phrase: phrase.to_owned(), note: None, remedy }
+    }
+
+    fn of_opt_in() -> Self {
+        let cause = Self::new(Condition::WithinReach, "that its tracks are opted in", advice::OWN_OPT_IN);
+        Self { note: Some(OWN_OPT_IN), ..cause }
+    }
+
+    fn probably(self) -> Self {
+        Self { phrase: format!("probably {}", self.phrase), ..self }
+    }
+
+    /// The `verb` is "is" or "was".
+    pub(super) fn sentences(&self, verb: &str) -> String {
+        match self.note {
+            Some(note) => format!("The main cause {verb} {}. {note}", self.phrase),
+            None => format!("The main cause {verb} {}.", self.phrase),
+        }
+    }
 }
 
 /// The time without promotion that is the main cause of a lag, as a noun phrase.
@@ -60,18 +113,8 @@ fn lost_time(campaign: &CampaignState, shard: &Shard, lag: Lag, now_ms: u64) -> 
         paused_ms(history.changes.iter(), spec.start_ms..now_ms, &week)
     });
     let late_ms = week.mass(spec.start_ms, campaign.created_ms);
-    let (share, until_ms) = match lag {
-        Lag::SoFar(share) => (share, now_ms),
-        Lag::AtEnd(share) => (share, spec.end_ms),
-    };
-    let lost_share = (paused_ms + late_ms) / week.mass(spec.start_ms, until_ms).max(1.0);
-    let missed_share = match lag {
-        // Nothing is known of its rate, so it might have kept to its plan.
-        Lag::SoFar(_) => lost_share,
-        // It would have delivered in the lost time as it does in the rest.
-        Lag::AtEnd(_) => share * lost_share / (1.0 - lost_share).max(f64::MIN_POSITIVE),
-    };
-    if missed_share < EXPLAINED_SHARE * (1.0 - share) {
+    let lost_share = (paused_ms + late_ms) / week.mass(spec.start_ms, lag.until_ms(spec, now_ms)).max(1.0);
+    if !lag.is_explained_by(lost_share) {
         return None;
     }
     Some(if paused_ms > late_ms { "the time in which it was paused" } else { "that it was booked after its first day" })
@@ -99,24 +142,25 @@ fn describe_limit(limit: Limit, spec: &Spec) -> Option<(Condition, &'static str)
 }
 
 impl Campaigns {
-    /// The main cause of the lag of a scheduled or running campaign. `limit` is that of its latest forecast.
+    /// The main cause of the lag of a scheduled or running campaign. `offered_per_ms` is its latest forecast.
     pub(super) fn cause(
         &self,
         campaign: &CampaignState,
         shard: &Shard,
         lag: Lag,
-        limit: Option<Limit>,
+        offered_per_ms: Option<Outlook>,
         now_ms: u64,
     ) -> Cause {
         let spec = &campaign.spec;
         if let Some(cause) = lost_time(campaign, shard, lag, now_ms) {
-            return Cause { sentences: format!("The main cause is {cause}."), remedy: advice::LOST_TIME };
+            return Cause::new(Condition::Active, cause, advice::LOST_TIME);
         }
-        let capped_share = most_plays(campaign, shard, now_ms) / plays(campaign, spec.budget_micros).floor();
+        let budget = plays(campaign, spec.budget_micros).floor();
+        let capped_share = most_plays(campaign, shard, now_ms) / budget;
         if let Lag::AtEnd(share) = lag
             && 1.0 - capped_share >= EXPLAINED_SHARE * (1.0 - share)
         {
-            return Cause { sentences: "The main cause is its daily cap.".into(), remedy: advice::CAP_WAS_TOO_LOW };
+            return Cause::new(Condition::DailyCap, "its daily cap", advice::CAP_WAS_TOO_LOW);
         }
         let cell = shard.cell(campaign.key);
         let mut hindrance = None;
@@ -127,10 +171,10 @@ impl Campaigns {
             // Too little time has passed to find the main cause, so the present obstacle stands in.
             hindrance = cell.as_ref().and_then(|cell| cell.status().diagnosis.first());
         }
-        let is_opted_in = self.has_opted_in_tracks(spec);
-        if is_opted_in && (limit == Some(Limit::OwnOptIn) || hindrance == Some(LostReason::Organic)) {
-            let sentences = format!("The main cause is that its tracks are opted in. {OWN_OPT_IN}");
-            return Cause { sentences, remedy: advice::OWN_OPT_IN };
+        let limit = offered_per_ms.map(|offered| offered.limit);
+        if (limit == Some(Limit::OwnOptIn) || hindrance == Some(LostReason::Organic)) && self.has_opted_in_tracks(spec)
+        {
+            return Cause::of_opt_in();
         }
         // The actor sees only the requests that match the campaign. If they are too few, the forecast may know why.
         let limit = match (limit, cell.and_then(|cell| cell.off_target(now_ms))) {
@@ -148,14 +192,102 @@ impl Campaigns {
             }
             _ => describe_limit(limit, spec).unwrap_or(describe(LostReason::LittleTraffic, spec)),
         };
-        let mut sentences = format!("The main cause is {cause}.");
-        // The opt-in takes the candidates that need the least boost, so it has a part in these causes.
-        let is_of_supply =
-            matches!(condition, Condition::WithinReach | Condition::ListenerCost | Condition::EnoughTraffic);
-        if is_opted_in && is_of_supply {
-            sentences += &format!(" {OWN_OPT_IN}");
+        if let Some(cause) = self.behind_shortage(campaign, shard, lag, condition, now_ms) {
+            return cause;
         }
-        Cause { sentences, remedy: advice::fitted(condition, self.restrictions(spec)).remedy }
+        // If the usual traffic would have been enough, the silence was not just a gap between sparse requests.
+        if let Some(offered) = offered_per_ms
+            && let Lag::AtEnd(share) = lag
+            && hindrance == Some(LostReason::NoTraffic)
+            && is_shortage(condition)
+        {
+            let usual_plays = offered.plays.expected * shard.week(&spec.markets).mass(spec.start_ms, spec.end_ms);
+            if usual_plays / budget - share >= EXPLAINED_SHARE * (1.0 - share) {
+                return Cause::new(Condition::TracksRequested, SILENCE, advice::LOST_TIME).probably();
+            }
+        }
+        self.with_doubts(campaign, shard, condition, cause)
+    }
+
+    /// The main cause of the lag of a campaign that is over, and that this reason has hindered longest.
+    fn past_cause(
+        &self,
+        campaign: &CampaignState,
+        shard: &Shard,
+        lag: Lag,
+        reason: LostReason,
+        stopped_ms: u64,
+    ) -> Cause {
+        let spec = &campaign.spec;
+        if reason == LostReason::Organic && self.has_opted_in_tracks(spec) {
+            return Cause::of_opt_in();
+        }
+        let (condition, phrase) = describe(reason, spec);
+        if let Some(cause) = self.behind_shortage(campaign, shard, lag, condition, stopped_ms) {
+            return cause;
+        }
+        if reason == LostReason::NoTraffic {
+            return Cause::new(condition, SILENCE, advice::SILENCE);
+        }
+        self.with_doubts(campaign, shard, condition, phrase)
+    }
+
+    /// The block or the opt-in that explains why a campaign fails this condition. Neither shows in the actor's counts as
+    /// more than a shortage of candidates. All tracks are assumed to have the same traffic, so the cause is only probable.
+    fn behind_shortage(
+        &self,
+        campaign: &CampaignState,
+        shard: &Shard,
+        lag: Lag,
+        condition: Condition,
+        now_ms: u64,
+    ) -> Option<Cause> {
+        let spec = &campaign.spec;
+        if condition == Condition::TracksAllowed {
+            return self.first_block(spec).map(|block| of_block(&block));
+        }
+        if !is_shortage(condition) {
+            return None;
+        }
+        let share_of = |tracks: usize| tracks as f64 / spec.tracks.len() as f64;
+        if let Some(block) = self.first_block(spec) {
+            let for_all = self.blocked.hashes();
+            let is_blocked = |track: &u64| for_all.contains(track) || self.blocked.stops(&spec.owner, *track);
+            let blocked = spec.tracks.iter().map(track_key).filter(is_blocked).count();
+            let week = shard.week(&spec.markets);
+            let until_ms = lag.until_ms(spec, now_ms);
+            let blocked_ms = week.mass(block.blocked_ms.max(spec.start_ms), until_ms);
+            if lag.is_explained_by(share_of(blocked) * blocked_ms / week.mass(spec.start_ms, until_ms).max(1.0)) {
+                return Some(of_block(&block).probably());
+            }
+        }
+        let opted_in = spec.tracks.iter().filter(|track| self.promotion_of(&spec.owner, track_key(track)).is_opted_in);
+        if lag.is_explained_by(share_of(opted_in.count()).min(UNNOTICED_OPT_IN_SHARE)) {
+            return Some(Cause::of_opt_in().probably());
+        }
+        None
+    }
+
+    /// The cause that the actor or the forecast has found, with what else may have a part in a shortage.
+    fn with_doubts(&self, campaign: &CampaignState, shard: &Shard, condition: Condition, phrase: &str) -> Cause {
+        let spec = &campaign.spec;
+        let mut cause = Cause::new(condition, phrase, advice::fitted(condition, self.restrictions(spec)).remedy);
+        if !is_shortage(condition) || condition == Condition::TracksRequested {
+            return cause;
+        }
+        if self.has_opted_in_tracks(spec) {
+            cause.note = Some(OWN_OPT_IN);
+        }
+        // A campaign that makes up for a lifted block needs more than the traffic offers.
+        if hindrances(campaign, shard).is_some_and(|hindrances| hindrances.has_silence()) {
+            return cause.probably();
+        }
+        cause
+    }
+
+    /// Reading a block is slow, and a list may show many campaigns, so the first blocked track stands for all.
+    fn first_block(&self, spec: &Spec) -> Option<v1::BlockedTrack> {
+        spec.tracks.iter().find_map(|track| self.blocked.get(&spec.owner, track))
     }
 
     /// What the owner can do if a pause of the cluster, a suspension, blocks or bars stop a whole campaign.
@@ -167,12 +299,7 @@ impl Campaigns {
             None if self.blocked.is_suspended(&spec.owner) => return advice::SUSPENDED,
             None => {}
         }
-        // Reading a block is slow, and a list may show many campaigns, so only the first blocked track decides.
-        let first = spec.tracks.iter().find_map(|track| self.blocked.get(&spec.owner, track));
-        match first {
-            Some(block) if !is_confidential(&block) => advice::OWN_BLOCK,
-            _ => advice::of(Condition::TracksAllowed).remedy,
-        }
+        self.first_block(spec).map_or(advice::of(Condition::TracksAllowed).remedy, |block| of_block(&block).remedy)
     }
 
     /// The restrictions of a campaign, and the settings that its owner's terms keep it from loosening.
@@ -187,6 +314,20 @@ impl Campaigns {
         spec.goal() != Goal::OptIn
             && spec.tracks.iter().any(|track| self.promotion_of(&spec.owner, track_key(track)).is_opted_in)
     }
+}
+
+/// Whether more candidates would have made up for this condition.
+fn is_shortage(condition: Condition) -> bool {
+    use Condition::*;
+    matches!(condition, TracksRequested | WithinReach | ListenerCost | EnoughTraffic)
+}
+
+fn of_block(block: &v1::BlockedTrack) -> Cause {
+    let condition = Condition::TracksAllowed;
+    if is_confidential(block) {
+        return Cause::new(condition, "the music service's block of its tracks", advice::of(condition).remedy);
+    }
+    Cause::new(condition, "its owner's block of its tracks", advice::OWN_BLOCK)
 }
 
 /// The condition that a reason belongs to, and the reason as a noun phrase.
@@ -223,12 +364,15 @@ fn describe(reason: LostReason, spec: &Spec) -> (Condition, &'static str) {
     }
 }
 
-/// The reason that has kept a campaign behind its plan for the longest time, if one is known.
-fn main_hindrance(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<LostReason> {
+fn hindrances(campaign: &CampaignState, shard: &Shard) -> Option<Hindrances> {
     let cell = shard.cell(campaign.key).filter(|cell| cell.incarnation == campaign.incarnation);
     let live = cell.map_or_else(Hindrances::default, |cell| cell.status().hindrances);
-    let from_ms = campaign.spec.start_ms.max(campaign.created_ms);
-    live.or_newer(campaign.control.as_deref())?.main(from_ms, now_ms)
+    live.or_newer(campaign.control.as_deref())
+}
+
+/// The reason that has kept a campaign behind its plan for the longest time, if one is known.
+fn main_hindrance(campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<LostReason> {
+    hindrances(campaign, shard)?.main(campaign.spec.start_ms.max(campaign.created_ms), now_ms)
 }
 
 impl Diagnoses {
@@ -254,20 +398,25 @@ impl Diagnoses {
         {
             (Condition::Active, format!("The main cause was {cause}."), "")
         } else if is_short(planned_micros) {
-            let blocked = why_blocked(spec, &campaign.bars, &self.blocked);
-            match main_hindrance(campaign, shard, stopped_ms) {
-                Some(LostReason::NoTraffic) | None if blocked.is_some() => {
-                    (Condition::TracksAllowed, format!("The cause is that {}.", blocked.unwrap_or_default()), "")
+            let campaigns = &self.campaigns;
+            let mut blocked = why_blocked(spec, &campaign.bars, &self.blocked);
+            if campaigns.first_block(spec).is_some_and(|block| block.blocked_ms > stopped_ms) {
+                blocked = None;
+            }
+            match (main_hindrance(campaign, shard, stopped_ms), blocked) {
+                (Some(LostReason::NoTraffic) | None, Some(why)) => {
+                    let remedy = campaigns.remedy_for_block(campaign);
+                    (Condition::TracksAllowed, format!("The cause is that {why}."), remedy)
                 }
-                Some(reason) => {
-                    let (condition, cause) = describe(reason, spec);
-                    (
-                        condition,
-                        format!("The main cause was {cause}."),
-                        advice::fitted(condition, self.campaigns.restrictions(spec)).remedy,
-                    )
+                (Some(reason), _) => {
+                    let mut lag = Lag::AtEnd(share);
+                    if stopped_ms < spec.end_ms {
+                        lag = Lag::SoFar(settled_micros as f64 / planned_micros as f64);
+                    }
+                    let cause = campaigns.past_cause(campaign, shard, lag, reason, stopped_ms);
+                    (cause.condition, cause.sentences("was"), cause.remedy)
                 }
-                None => plain(Condition::Unspecified, "No single cause was recorded.", ""),
+                (None, _) => plain(Condition::Unspecified, "No single cause was recorded.", ""),
             }
         } else if stopped_ms >= spec.end_ms {
             plain(Condition::DailyCap, "Its daily cap allowed no more.", advice::CAP_WAS_TOO_LOW)

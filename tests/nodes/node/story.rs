@@ -156,6 +156,12 @@ impl Service {
         self.client.change_selection(change, tracks).await.expect("opts in");
     }
 
+    async fn block(&self, track: &str) {
+        let track_id = track.into();
+        let block = v1::BlockTrackRequest { track_id, reason: "disputed".into(), owner: "label".into(), force: false };
+        self.client.block_track(block).await.expect("blocks");
+    }
+
     async fn is_listed(&self, name: &str) -> bool {
         let request = v1::ListCampaignsRequest { needs_attention: true, ..Default::default() };
         let listed = self.client.list_campaigns(request).await.expect("lists").campaigns;
@@ -173,12 +179,12 @@ impl Service {
         assert_eq!(self.is_listed(name).await, !story.is_empty(), "{seen}");
         assert_eq!(campaign.explanation, explained.explanation, "{seen}");
 
-        // The owner's terms allow no higher caps.
+        // The owner's terms allow no higher caps and no other hold time.
         let mut advice = story.clone();
         for check in &explained.checks {
             advice += &check.advice;
         }
-        for forbidden in ["raise the boost cap", "raise the frequency cap"] {
+        for forbidden in ["raise the boost cap", "raise the frequency cap", "the hold time"] {
             assert!(!advice.to_lowercase().contains(forbidden), "{seen}: {advice}");
         }
 
@@ -225,12 +231,7 @@ async fn all_statements_about_a_campaign_agree_and_name_the_real_cause() {
                     .unwrap()
             }
             20 => service.opt_in("track-opted").await,
-            30 => {
-                let track_id = "track-blocked".into();
-                let block =
-                    v1::BlockTrackRequest { track_id, reason: "disputed".into(), owner: "label".into(), force: false };
-                client.block_track(block).await.expect("blocks");
-            }
+            30 => service.block("track-blocked").await,
             46 => {
                 _ = client
                     .resume_campaign(v1::ResumeCampaignRequest { name: paused(), ..Default::default() })
@@ -276,4 +277,62 @@ async fn all_statements_about_a_campaign_agree_and_name_the_real_cause() {
     let warnings = forecast.gaps.unwrap_or_default().warnings.join(" ");
     assert!(warnings.contains("has also opted in 1 of these tracks"), "{warnings}");
     assert!(forecast.explanation.starts_with("The owner's opt-in already gives"), "{}", forecast.explanation);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_block_or_an_opt_in_of_some_tracks_or_hours_is_named_during_the_flight_and_after_it() {
+    const HOURS: u64 = 24;
+    let mut service = Service::start().await;
+    for hour in 0..BEFORE {
+        service.play_hour(hour).await;
+    }
+    // Each track has 96 requests in the flight, so every budget would be delivered.
+    let own_block = "its owner's block of its tracks. The block is the owner's own. Remove it";
+    let campaigns = [
+        ("half-blocked", &["track-easy", "track-paused"][..], 150, own_block),
+        ("unblocked", &["track-blocked"], 80, "the time in which its tracks were blocked or did not come up"),
+        (
+            "partly-opted",
+            &["track-opted", "track-capped", "track-abroad"],
+            240,
+            "Withdraw these tracks from the opt-in",
+        ),
+    ];
+    let start_ms = service.served.node.now_ms();
+    for (name, tracks, plays, _) in campaigns {
+        let spec = v1::CampaignSpec {
+            track_ids: tracks.iter().map(|track| (*track).to_owned()).collect(),
+            start_ms,
+            end_ms: start_ms + HOURS * HOUR_MS,
+            budget_micros: plays * PRICE_MICROS,
+            price_micros: PRICE_MICROS,
+            ..spec(name)
+        };
+        let request = v1::CreateCampaignRequest { request_id: name.into(), spec: Some(spec) };
+        service.client.create_campaign(request).await.expect("creates");
+    }
+    service.opt_in("track-opted").await;
+    for hour in 0..=HOURS {
+        if hour == 1 {
+            service.block("track-paused").await;
+            service.block("track-blocked").await;
+        }
+        if hour == 15 {
+            let request = v1::UnblockTrackRequest { track_id: "track-blocked".into(), owner: "label".into() };
+            service.client.unblock_track(request).await.expect("unblocks");
+        }
+        service.play_hour(hour).await;
+        if (17..HOURS - 1).contains(&hour) {
+            for (name, _, _, words) in campaigns {
+                let story = service.story(name, hour).await;
+                assert!(story.contains(words), "{name} in hour {hour}: {story}");
+            }
+        }
+    }
+    for (name, _, _, words) in campaigns {
+        let request = v1::ExplainCampaignRequest { name: name.into() };
+        let shortfall = service.client.explain_campaign(request).await.expect("explains").shortfall.expect("is short");
+        let story = format!("{} {}", shortfall.reason, shortfall.advice);
+        assert!(story.contains(words), "{name} after its flight: {story}");
+    }
 }
