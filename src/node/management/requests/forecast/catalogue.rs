@@ -157,6 +157,10 @@ pub async fn suggest(
     let mut best = tracks.best(&lookup, if asked.max_tracks == 0 { SUGGESTIONS.0 } else { asked.max_tracks as usize });
     best.iter_mut().for_each(|track| track.is_promoted = is_promoted(&track.track_id));
     let explanation = match prediction.limit {
+        _ if best.iter().any(|track| track.is_promoted) => {
+            "Each figure is for a new campaign with only that track and an unlimited budget. A track that is already \
+             promoted shares these plays with its present promotion."
+        }
         _ if !best.is_empty() => "Each figure is for a new campaign with only that track and an unlimited budget.",
         _ if spec.tracks.is_empty() => "The owner has no tracks in the track register, in campaigns or in opt-ins.",
         Limit::TooLittleTraffic | Limit::Blocked => reply::explanation(prediction, campaign, false),
