@@ -1,7 +1,8 @@
 //! The ranked requests of a real service, and the campaigns that are played on them.
 //!
 //! The `reader` takes rows of any format. It finds their `columns`, reads each `cell`, and checks their `grouping` into
-//! requests. `json` turns objects into such rows. `flights` fits the campaigns of a sheet to the requests' time.
+//! requests. `json` turns objects into such rows. `flights` fits the campaigns of a sheet to the requests' time,
+//! which follows from their daily `rhythm`.
 
 mod cell;
 mod columns;
@@ -9,6 +10,7 @@ mod flights;
 mod grouping;
 mod json;
 mod reader;
+mod rhythm;
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -61,6 +63,8 @@ pub struct Recording {
     pub(super) campaigns: Vec<Spec>,
     /// The names of those whose dates do not overlap the requests.
     pub(super) moved: BTreeSet<String>,
+    /// The time whose budgets the requests earn, from the first of them on.
+    period_ms: u64,
     /// Whether a campaign plays with clearly less than its budget.
     has_cut_budgets: bool,
     contents: Contents,
@@ -156,6 +160,7 @@ impl Recording {
     fn finished(mut self) -> Self {
         self.sort();
         let [first_ms, end_ms] = self.span_ms();
+        self.period_ms = rhythm::period_ms(&Vec::from_iter(self.requests.iter().map(|request| request.now_ms)));
         let mut sizes = Vec::from_iter(self.requests.iter().map(|request| request.candidates.len()));
         sizes.sort_unstable();
         let candidates = self.requests.iter().flat_map(|request| &request.candidates);
@@ -223,7 +228,7 @@ impl Recording {
 
     /// What a replay must assume, because the files do not say it.
     pub fn assumptions(&self) -> Vec<String> {
-        let Contents { first_ms, last_ms, invalid_candidates, .. } = self.contents;
+        let Contents { first_ms, invalid_candidates, .. } = self.contents;
         let chance = value::percent::<0>(STREAM_CHANCE_DEFAULT);
         let all = [
             (
@@ -268,9 +273,9 @@ impl Recording {
                 "Each campaign plays the part of its flight that the requests cover, with that part of its budget.",
             ),
             (
-                self.has_cut_budgets && last_ms - first_ms < WHOLE_DAY_FROM_MS,
+                self.has_cut_budgets && self.period_ms < WHOLE_DAY_FROM_MS,
                 "The requests cover less than a day, and the other hours are taken to have as much traffic. If your traffic is \
-                 uneven, replay whole days, or scale the budgets with --demand.",
+                 uneven or comes in daily batches, replay several whole days, or scale the budgets with --demand.",
             ),
         ];
         let holding = all.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.to_owned());

@@ -283,6 +283,11 @@ fn a_time_without_traffic_is_refused_but_daily_batches_are_not() {
         (vec![whole(10), vec![0]], Some("no requests")),
         (vec![whole(0), vec![DAY_MS + 6 * HOUR_MS]], Some("no requests")),
         (vec![whole(0), whole(7), whole(14)], Some("no requests")),
+        (vec![whole(0), whole(2)], Some("no requests")),
+        (vec![whole(0), whole(2), whole(4), whole(6)], Some("no requests")),
+        (vec![whole(0).split_off(1_000), whole(2)], Some("no requests")),
+        (vec![whole(0), whole(2), Vec::from_iter((24..48).map(|hour| hour * HOUR_MS))], Some("hardly any")),
+        (vec![spread(0, HOUR_MS), spread(2, HOUR_MS)], Some("no requests")),
         (vec![whole(2), Vec::from_iter((0..9).map(|at| at * 5 * HOUR_MS + 4 * HOUR_MS))], Some("requests between")),
         (vec![whole(0), Vec::from_iter((24..240).map(|hour| hour * HOUR_MS))], Some("hardly any")),
         (vec![whole(0), whole(7), Vec::from_iter((24..168).map(|hour| hour * HOUR_MS))], Some("hardly any")),
@@ -297,6 +302,42 @@ fn a_time_without_traffic_is_refused_but_daily_batches_are_not() {
         assert_eq!(error.is_some(), refusal.is_some(), "{error:?}");
         assert!(error.as_deref().unwrap_or_default().contains(refusal.unwrap_or_default()), "{error:?}");
     }
+}
+
+#[test]
+fn requests_earn_the_budgets_of_their_days() {
+    let spread = |from_hour: u64, minutes: u64| {
+        Vec::from_iter((0..600).map(|at| from_hour * HOUR_MS + at * minutes * 60_000 / 600))
+    };
+    let read = |times_ms: Vec<Vec<u64>>| {
+        let mut text = String::from("at_ms,listener,track_ids,relevances\n");
+        for (listener, time_ms) in times_ms.concat().into_iter().enumerate() {
+            writeln!(text, "{},{listener},a;b,1;0.9", START_MS + time_ms).unwrap();
+        }
+        Recording::read(&text).unwrap()
+    };
+    // The budget pays for 50 plays a day.
+    let sheet = || vec![(2, campaign("b", vec!["b".into()], 1_500, [START_MS, START_MS + 30 * DAY_MS]))];
+    let hourly = Vec::from_iter((0..72).map(|hour| hour * HOUR_MS));
+    for (what, times_ms, plays) in [
+        ("three days", vec![spread(0, 72 * 60)], 150),
+        ("two days and a half", vec![spread(0, 60 * 60)], 125),
+        ("half a day", vec![spread(0, 12 * 60)], 25),
+        ("quiet nights", vec![spread(8, 14 * 60), spread(32, 14 * 60), spread(56, 14 * 60)], 150),
+        ("two batches", vec![spread(4, 12), spread(28, 12)], 100),
+        ("three batches", vec![spread(4, 12), spread(28, 12), spread(52, 12)], 150),
+        ("a late batch", vec![spread(4, 12), spread(29, 12), spread(52, 12)], 150),
+        ("batches and a trickle", vec![spread(4, 12), spread(28, 12), spread(52, 12), hourly], 150),
+    ] {
+        let mut recording = read(times_ms);
+        recording.add_campaigns(sheet(), START_MS).unwrap();
+        let options = Options { recording: Some(Arc::new(recording)), slate_length: 1, ..Options::default() };
+        let booked = run(&options).unwrap().allocation.campaigns[0].plays;
+        assert!(booked.abs_diff(plays) <= 4, "{what}: {booked}");
+    }
+    let small = campaign("b", vec!["b".into()], 1, [START_MS, START_MS + 30 * DAY_MS]);
+    let error = read(vec![spread(4, 12)]).add_campaigns(vec![(2, small)], START_MS).unwrap_err();
+    assert!(error.contains("the batches of at least two days"), "{error}");
 }
 
 /// The plays that each campaign has booked for the two hours of requests, and whether any was moved.

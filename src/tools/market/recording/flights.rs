@@ -11,7 +11,7 @@ use andante_campaign::{markets::served_as, proto::Spec};
 use andante_rules::review::stored_settings;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{NO_MARKET, Recording, cell::without_decimals};
+use super::{NO_MARKET, Recording, WHOLE_DAY_FROM_MS, cell::without_decimals};
 use crate::{
     chance::uniform,
     market::{DAY_MS, FLIGHT_MIN_MS},
@@ -31,7 +31,7 @@ impl Recording {
         for mut spec in validated(sheet, now_ms)? {
             let is_moved = self.align(&mut spec);
             let plays = spec.budget_micros / spec.price_micros;
-            if !cut(&mut spec, self.span_ms()) {
+            if !cut(&mut spec, self.span_ms(), self.period_ms) {
                 too_small.push(spec.name);
                 continue;
             }
@@ -42,7 +42,13 @@ impl Recording {
             self.campaigns.push(spec);
         }
         if self.campaigns.is_empty() {
-            return Err("no budget pays for a play in the time of the requests. Replay a longer time".to_owned());
+            let remedy = if self.period_ms < WHOLE_DAY_FROM_MS {
+                "The requests cover less than a day, so they get only that part of a day's budget. A single daily batch \
+                 looks the same. Replay whole days, or the batches of at least two days"
+            } else {
+                "Replay a longer time"
+            };
+            return Err(format!("no budget pays for a play in the time of the requests. {remedy}"));
         }
         let small =
             note("campaigns that are left out, because their part of the budget is less than a play", &too_small);
@@ -131,12 +137,13 @@ fn validated(sheet: Vec<(u64, CampaignSpec)>, now_ms: u64) -> Result<Vec<Spec>, 
     Ok(specs)
 }
 
-/// Cuts a flight to this span, with that part of its budget. Returns whether the part pays for a play.
-fn cut(spec: &mut Spec, [start_ms, end_ms]: [u64; 2]) -> bool {
+/// Cuts a flight to the span of the requests, and its budget to the period that they earn. Returns whether that part of the
+/// budget pays for a play.
+fn cut(spec: &mut Spec, [start_ms, end_ms]: [u64; 2], period_ms: u64) -> bool {
     let whole_ms = spec.end_ms - spec.start_ms;
     spec.start_ms = spec.start_ms.max(start_ms);
-    let part_ms = spec.end_ms.min(end_ms) - spec.start_ms;
-    spec.end_ms = spec.start_ms + part_ms.max(FLIGHT_MIN_MS);
+    let part_ms = spec.end_ms.min(start_ms + period_ms) - spec.start_ms;
+    spec.end_ms = spec.end_ms.min(end_ms).max(spec.start_ms + FLIGHT_MIN_MS);
     // Fractions of a play are rounded by chance, so that many small budgets keep their sum.
     let chance = uniform(xxh3_64(spec.name.as_bytes()), 0, 0);
     let part_of =

@@ -5,7 +5,11 @@ use std::collections::{HashMap, HashSet};
 use andante_base::words::{counted, lengths, moment};
 use andante_campaign::traffic::HOUR_MS;
 
-use super::{Recording, columns::ONLY_LISTENS};
+use super::{
+    Recording,
+    columns::ONLY_LISTENS,
+    rhythm::{self, TRICKLE_ONE_IN},
+};
 use crate::market::{FLIGHT_MAX_MS, FLIGHT_MIN_MS, visit::Request};
 
 /// Rows of one listener that are this close, and have different tracks, are probably pieces of one request.
@@ -14,10 +18,6 @@ const PIECES_WITHIN_MS: u64 = 100;
 const WRONG_ONE_IN: usize = 10;
 /// A time that has kept at most seven digits is a multiple of this.
 const ROUNDED_MS: u64 = 1_000_000;
-/// The longest time without requests. It allows a daily batch that starts half a day late.
-const GAP_MAX_MS: u64 = 36 * HOUR_MS;
-/// A time of that length counts as empty if it has less than this share of the requests of the busiest one.
-const TRICKLE_ONE_IN: usize = 20;
 /// At most this share of the requests, at the start or at the end of a file, can count as strays.
 const STRAY_ONE_IN: usize = 200;
 /// Strays may lie this share of the file's time away from the other requests, which raises the budgets by as much.
@@ -120,7 +120,9 @@ impl Origins {
     /// Budgets are scaled to the time from the first request to the last. A time without traffic would therefore let the
     /// campaigns spend its budgets on the other requests.
     fn check_gaps(&self, requests: &[Request], in_order: &[usize]) -> Result<(), String> {
-        let time_ms = |at: usize| requests[in_order[at]].now_ms;
+        let times_ms = Vec::from_iter(in_order.iter().map(|at| requests[*at].now_ms));
+        let time_ms = |at: usize| times_ms[at];
+        let gap_max_ms = rhythm::gap_max_ms(&times_ms);
         let refusal = |what: &str, from: usize, to: usize| {
             let [from, to] = [from, to].map(|at| format!("{} ({})", moment(time_ms(at)), self.of(in_order[at])));
             Err(format!(
@@ -130,23 +132,23 @@ impl Origins {
         };
         let last = in_order.len() - 1;
         let strays_max = in_order.len() / STRAY_ONE_IN;
-        let stray_gap_max_ms = ((time_ms(last) - time_ms(0)) / STRAY_GAP_ONE_IN).clamp(HOUR_MS, GAP_MAX_MS);
+        let stray_gap_max_ms = ((time_ms(last) - time_ms(0)) / STRAY_GAP_ONE_IN).clamp(HOUR_MS, gap_max_ms);
         for at in 1..=last {
             let is_beside_strays = at.min(in_order.len() - at) <= strays_max;
-            let gap_max_ms = if is_beside_strays { stray_gap_max_ms } else { GAP_MAX_MS };
-            if time_ms(at) - time_ms(at - 1) > gap_max_ms {
+            let allowed_ms = if is_beside_strays { stray_gap_max_ms } else { gap_max_ms };
+            if time_ms(at) - time_ms(at - 1) > allowed_ms {
                 return refusal("no requests", at - 1, at);
             }
         }
         let mut busiest = 0;
         for from in 0..=last {
-            while from + busiest <= last && time_ms(from + busiest) - time_ms(from) <= GAP_MAX_MS {
+            while from + busiest <= last && time_ms(from + busiest) - time_ms(from) <= gap_max_ms {
                 busiest += 1;
             }
         }
         let trickle = busiest / TRICKLE_ONE_IN;
         for to in trickle..=last {
-            if time_ms(to) - time_ms(to - trickle) > GAP_MAX_MS {
+            if time_ms(to) - time_ms(to - trickle) > gap_max_ms {
                 return refusal("hardly any requests", to - trickle, to);
             }
         }
