@@ -78,6 +78,39 @@ fn a_name_that_the_register_lacks_is_blocked_only_by_force() {
 }
 
 #[test]
+fn a_block_warns_only_about_a_name_that_is_unknown() {
+    let desk = Desk::new();
+    let register = desk.path("register.csv");
+    fs::write(&register, "track_id,owner\nnl-1,north\n").expect("writes");
+    desk.run(&format!("track import {register}"));
+    desk.run("owner set-terms south --set min-price=0.02");
+    for (block, expected) in [
+        ("nl-1", "it is in no campaign"),
+        ("nl-1 --owner north", "it is in no campaign"),
+        ("nl-1 --owner south", "it is in no campaign"),
+        ("nl-1 --owner lee", "warning: the owner \"lee\" is unknown"),
+        ("nl-2 --force", "warning: no campaign contains this track. Check its id"),
+    ] {
+        let (code, text) = desk.attempt(&format!("track block {block} --reason dispute"));
+        assert!(code == Some(0) && text.contains(expected), "{block}: {text}");
+    }
+}
+
+#[test]
+fn importing_a_higher_budget_restarts_a_spent_campaign_as_the_help_says() {
+    let desk = Desk::new();
+    let plan = |budget: &str| format!("name,owner,tracks,end,budget,price\na,o,t-1,+1h,{budget},0.02\n");
+    assert_eq!(desk.import(plan("0.02"), &[]).0, Some(0));
+    desk.bill("t-1");
+    let phase = || desk.json("campaign get a")["campaign"]["phase"].clone();
+    until("the budget is spent", || (phase() != "RUNNING").then_some(()));
+    let (code, said) = desk.import(plan("5.00"), &["--update"]);
+    assert!(code == Some(0) && phase() == "RUNNING", "{said}");
+    let help = desk.run("campaign import --help").split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(help.contains("a higher budget restarts a campaign"), "{help}");
+}
+
+#[test]
 fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_not_imported_again() {
     let desk = Desk::new();
     desk.run("cluster settings --set currency=EUR");

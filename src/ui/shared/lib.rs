@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod audience;
+pub mod blocks;
 pub mod campaign;
 pub mod connect;
 pub mod exit_code;

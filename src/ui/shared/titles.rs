@@ -52,6 +52,11 @@ impl Titles {
         Self::read(client, campaign.spec.as_ref().map(|spec| spec.track_ids.clone()).unwrap_or_default()).await
     }
 
+    /// Whether the register has this track.
+    pub fn has(&self, id: &str) -> bool {
+        self.0.contains_key(id)
+    }
+
     /// The title and the artist of a track. Each is empty if it is not known.
     pub fn names(&self, id: &str) -> (&str, &str) {
         self.0.get(id).map(|track| (&*track.title, &*track.artist)).unwrap_or_default()

@@ -114,6 +114,9 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
     assert!(blocks.contains("Vinter by Mörk Älv") && !blocks.contains("disputed"), "{blocks}");
     assert!(unfolded(&label, "/campaign?name=now").contains("2 of 3 tracks are blocked"));
     assert_eq!([(); 2].map(|()| label.post("/owner/blocks", "unblock=fj-1").status), [303; 2]);
+    let blocks = unfolded(&label, "/owner/blocks");
+    assert!(blocks.contains("Sol by Ö") && !blocks.contains("Vinter") && !blocks.contains("Unblock"), "{blocks}");
+    node.run("track unblock fj-3");
     assert!(unfolded(&label, "/owner/blocks").contains("No track is blocked."));
     // The register lacks this track, but a campaign has it.
     assert_eq!(label.post("/owner/blocks", "track=fj-9&reason=withdrawn").status, 303);
@@ -132,6 +135,58 @@ fn a_label_reads_its_results_in_plain_words_and_changes_only_its_own_campaigns()
         until("the account", || Some(unfolded(&seller, "/owner/account?name=fjord")).filter(|it| it.contains("fee")));
     assert!(account.contains(&format!("It has the id {id}")) && account.contains("iTunes"), "{account}");
     assert!(seller.get("/owners?order=debt").body.contains("/owners?order=debt&"));
+}
+
+#[test]
+fn every_list_shows_a_labels_blocked_tracks_and_no_other_labels() {
+    let node = Guarded::start();
+    let json = |line: &str| serde_json::from_str::<Value>(&node.run(&format!("{line} --json"))).expect("JSON");
+    let register = node.cluster.dir().join("register.csv");
+    let tracks = "track_id,title,artist,owner\nfj-1,Vinter,Alv,fjord\nfj-2,Is,Alv,fjord\nfj-3,Sol,Alv,fjord\not-1,Regn,Bo,other\n";
+    std::fs::write(&register, tracks).expect("the folder can be written");
+    node.run(&format!("track import {}", register.display()));
+    node.run("campaign create now --owner fjord --track fj-3,fj-1,fj-2,unlisted --budget 500 --price 0.02 --end +2h");
+    let token = until("a placement", || slate::token(&json(&slate::command("fj-1"))));
+    node.run(&format!("outcome --kind stream --length 187s --last -- {token}"));
+    node.run("opt-in add --owner fjord --track fj-1");
+    for block in ["fj-1", "fj-2 --owner fjord", "fj-3 --owner other", "unlisted", "ot-1", "nobodys --force"] {
+        node.run(&format!("track block {block} --reason disputed"));
+    }
+    let token = node.run("access token create label --role campaign --owner fjord");
+    let label = node.log_in(&token);
+
+    for token in [&token, &node.operator] {
+        for (line, marks) in [
+            ("track list --owner fjord", 2),
+            ("track get fj-1 fj-3", 1),
+            ("campaign get now", 3),
+            ("opt-in show --owner fjord --by track", 1),
+        ] {
+            let text = node.run(&format!("{line} --token {}", token.trim()));
+            assert!(text.matches("(blocked)").count() == marks && !text.contains("disputed"), "{line}: {text}");
+        }
+    }
+    let listed = json(&format!("track blocked --token {}", token.trim()));
+    let ids = Vec::from_iter(listed["tracks"].as_array().expect("a list").iter().map(|block| &block["track_id"]));
+    assert_eq!(ids, ["fj-1", "fj-2", "unlisted"]);
+    assert!(!listed.to_string().contains("disputed"), "{listed}");
+
+    for (target, expected) in [
+        ("/campaign?name=now", "Vinter Blocked Alv"),
+        ("/campaign?name=now", "Is Blocked Alv"),
+        ("/campaign?name=now", "Sol Alv"),
+        ("/overview?period=last-week..this-week", "Vinter Blocked Alv"),
+        ("/owner/results?period=last-week..this-week", "Vinter Blocked Alv"),
+        ("/catalogue", "Blocked: 2 tracks"),
+        ("/catalogue?search=vinter", "Blocked, so"),
+        ("/owner/blocks", "Only the service can lift this block."),
+    ] {
+        let text = until(target, || Some(unfolded(&label, target)).filter(|text| !text.contains("not be read")));
+        assert!(text.contains(expected), "{target} lacks {expected:?}: {text}");
+        assert!(["disputed", "Regn", "ot-1", "Unblock"].iter().all(|word| !text.contains(word)), "{target}: {text}");
+    }
+    assert!(!label.get("/catalogue?search=vinter").body.contains("Book a campaign: Vinter"));
+    assert!(node.log_in(&node.operator).get("/owner/blocks?name=fjord").body.contains("Unblock Is by Alv"));
 }
 
 #[test]

@@ -104,10 +104,19 @@ fn the_owners_table_a_labels_page_and_the_statement_have_the_same_figures() {
     let weeks = "last-week..this-week";
     let statement = json(&format!("report {weeks} --statement --owner fjord --time-zone UTC"));
     assert_eq!(statement["owners"][0]["amount_due"], "2.75");
+    let table = node.run(&format!("report {weeks} --by owner --owner fjord --time-zone UTC"));
+    let table = table.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(
+        table.contains("spent charged credited due") && table.contains("fjord 1.1250 2.0000 0.3750 2.7500"),
+        "{table}"
+    );
     let account = "2.75 EUR Not final yet";
     let lines = "Billed plays 1.13 EUR Credits for reversed plays -0.38 EUR Charges by the service 2.00 EUR Amount due 2.75 EUR";
     for (page, expected) in [
-        ("/owner?name=fjord&", vec!["Streams 5 before: 0", "Amount due 2.75 EUR before: 0.00 EUR", account, lines]),
+        (
+            "/owner?name=fjord&",
+            vec!["Streams 5 and 0 skips before: 0", "Amount due 2.75 EUR before: 0.00 EUR", account, lines],
+        ),
         ("/owner?name=fjord&", vec!["Plays 3 0 2 5 Streams 3 0 2 5", "Billed 1.13 EUR 0.00 EUR 0.00 EUR 1.13 EUR"]),
         ("/owner?name=fjord&", vec!["Cost of a stream 0.375 EUR No fee", "paid 3 0 0 1.13 EUR free 2 0 0 0.00 EUR"]),
         ("/owner/statements?name=fjord&", vec![account, lines, "All months", "Total 3 3.13 EUR 0.38 EUR 2.75 EUR"]),

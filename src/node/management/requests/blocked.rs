@@ -1,17 +1,20 @@
 //! `BlockTrack`, `UnblockTrack` and `ListBlockedTracks`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, BlockedTrack};
 use andante_base::{
     blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
     owners,
+    work::checkpoint,
 };
 use andante_campaign::proto::{RightsNotice, command::Kind};
 use andante_campaign::{
     proto::Caller,
     spec::{is_text, wrong_track},
+    token::track_key,
 };
+use andante_cluster::ShardId;
 use andante_macros::boxed;
 use andante_rules::register::is_visible;
 use tokio::time::Instant;
@@ -122,12 +125,62 @@ pub async fn list(
     if caller.owners.is_empty() {
         tracks.retain(|track| request.with_owners || track.owner.is_empty());
     } else {
+        let of_operator = Box::pin(global_blocks_of_own_tracks(management, &tracks, &caller, deadline)).await;
         tracks.retain(|track| caller.covers(&track.owner) && track.track_id != SUSPENSION);
+        tracks.extend(of_operator);
+        tracks.sort_by(|one, other| one.track_id.cmp(&other.track_id));
         for track in tracks.iter_mut().filter(|track| track.locked) {
             (track.reason, track.author) = Default::default();
         }
     }
     Ok(v1::ListBlockedTracksResponse { tracks })
+}
+
+/// The blocks for all campaigns that stop a caller's own tracks. Each is returned as a locked block of the track's owner.
+///
+/// The register says who owns a track. A track without an owner there belongs to those whose campaigns have it. The result is
+/// empty if the register does not answer soon, so that an owner can still manage its own blocks.
+async fn global_blocks_of_own_tracks(
+    management: &Management,
+    blocks: &[BlockedTrack],
+    caller: &Caller,
+    deadline: Instant,
+) -> Vec<BlockedTrack> {
+    let global = Vec::from_iter(blocks.iter().filter(|block| block.owner.is_empty()));
+    if global.is_empty() {
+        return Vec::new();
+    }
+    let ids = Vec::from_iter(global.iter().map(|block| block.track_id.as_str()));
+    let until = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+    let Ok(lookup) = management.register.look_up_ids(&ids, until).await else { return Vec::new() };
+
+    let mut own = BTreeMap::new();
+    let mut unowned = BTreeMap::new();
+    for block in global {
+        match lookup.track(&block.track_id) {
+            Some(track) if is_visible(&caller.owners, track.borrowed()) => {
+                own.insert((block.track_id.as_str(), track.owner.clone()), block);
+            }
+            Some(track) if !track.owner.is_empty() => {}
+            _ => {
+                unowned.insert(track_key(&block.track_id), block);
+            }
+        }
+    }
+    if !unowned.is_empty() {
+        for shard in (0..management.shards.shard_count()).map(ShardId) {
+            checkpoint().await;
+            for settings in management.topology.catalog.settings(shard) {
+                if !caller.covers(&settings.owner) {
+                    continue;
+                }
+                for block in settings.tracks.iter().filter_map(|key| unowned.get(key)) {
+                    own.insert((block.track_id.as_str(), owners::normal(&settings.owner).into_owned()), *block);
+                }
+            }
+        }
+    }
+    own.into_iter().map(|((_, owner), block)| BlockedTrack { owner, locked: true, ..block.clone() }).collect()
 }
 
 /// Gives a changed block its row in the feed. A block may be urgent, so it holds even if that shard does not answer.

@@ -19,6 +19,7 @@ use andante_api::{
 };
 use andante_base::words;
 use andante_ui_shared::{
+    blocks::Blocks,
     campaign::{
         file,
         list::{explanation, pace},
@@ -127,9 +128,9 @@ enum Command {
     Delete(state::Delete),
     /// Create or update many campaigns from an Excel, CSV or JSON file.
     ///
-    /// It is safe to import the same file again. An import never pauses, resumes or restarts a campaign. It says what
-    /// it skipped or interpreted in the file. If some campaigns fail, it exits with code 8 if it has changed others,
-    /// and otherwise with code 4.
+    /// It is safe to import the same file again. An import never pauses or resumes a campaign, but a higher budget
+    /// restarts a campaign that had spent its whole budget. The command says what it skipped or interpreted in the
+    /// file. If some campaigns fail, it exits with code 8 if it has changed others, and otherwise with code 4.
     #[command(after_help = "Examples:
   andante campaign import plan.xlsx --time-zone Europe/Stockholm --dry-run
   andante campaign import plan.csv --update")]
@@ -284,10 +285,19 @@ async fn get(Get { name, deleted, common }: Get, output: Output) -> anyhow::Resu
     output.result(&v1::GetCampaignResponse { campaign: Some(campaign) }, |_| text)
 }
 
-/// A campaign as text, with the titles of its tracks. It is empty if the output is JSON.
+/// A campaign as text, with the titles and the blocks of its tracks. It is empty if the output is JSON.
 async fn described(client: &andante_client::Client, campaign: Option<&Campaign>, output: Output) -> String {
     let Some(campaign) = campaign.filter(|_| !output.is_json()) else { return String::new() };
-    describe(&Titles::of_campaign(client, campaign).await.in_campaign(campaign))
+    let titles = Titles::of_campaign(client, campaign).await;
+    let blocks = Blocks::read(client).await;
+    let mut shown = titles.in_campaign(campaign);
+    if let (Some(spec), Some(shown)) = (&campaign.spec, &mut shown.spec) {
+        // A long list is cut, so the blocked tracks come first.
+        let mut ids = Vec::from_iter(&spec.track_ids);
+        ids.sort_by_key(|id| !blocks.has(&spec.owner, id));
+        shown.track_ids = ids.into_iter().map(|id| titles.show(id) + blocks.mark(&spec.owner, id)).collect();
+    }
+    describe(&shown)
 }
 
 /// Says what was skipped or interpreted in the file of these settings.

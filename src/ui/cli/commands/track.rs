@@ -6,6 +6,7 @@ mod list;
 use std::process::ExitCode;
 
 use andante_api::v1::{self, BlockedTrack};
+use andante_base::owners;
 use andante_client::{CallError, Client};
 use andante_ui_shared::{
     connect::Common,
@@ -192,7 +193,15 @@ async fn block(client: &Client, request: v1::BlockTrackRequest, output: Output) 
     output.result(&blocked, |_| format!("{} is blocked in {whose}", in_line(track)))?;
     // The count shows a mistyped id. The block stands even if the count fails.
     match campaigns_with(client, track, owner).await {
-        Ok(page) if page.campaigns.is_empty() => output.note("warning: no campaign contains this track. Check its id"),
+        Ok(page) if page.campaigns.is_empty() => {
+            if !owner.is_empty() && matches!(is_known_owner(client, owner).await, Ok(false)) {
+                output.note(format_args!("warning: the owner {owner:?} is unknown. Check its spelling"));
+            } else if Titles::read(client, vec![track.clone()]).await.has(track) {
+                output.note("it is in no campaign");
+            } else {
+                output.note("warning: no campaign contains this track. Check its id");
+            }
+        }
         Ok(page) => {
             let at_least = if page.next_page_token.is_empty() { "" } else { "at least " };
             output.note(format_args!("it is in {at_least}{}", counted(page.campaigns.len() as u64, "campaign")));
@@ -200,6 +209,17 @@ async fn block(client: &Client, request: v1::BlockTrackRequest, output: Output) 
         Err(_) => {}
     }
     Ok(())
+}
+
+/// Whether the cluster knows this owner, if only as the owner of a registered track.
+async fn is_known_owner(client: &Client, owner: &str) -> Result<bool, CallError> {
+    let name = owners::normal(owner).into_owned();
+    let request = v1::ListOwnersRequest { all_known: true, search: name.clone(), ..Default::default() };
+    if client.list_owners(request).await?.owners.iter().any(|known| known.name == name) {
+        return Ok(true);
+    }
+    let page = client.list_tracks(v1::ListTracksRequest { owner: name, page_size: 1, ..Default::default() }).await?;
+    Ok(!page.tracks.is_empty() || !page.next_page_token.is_empty())
 }
 
 async fn campaigns_with(client: &Client, track: &str, owner: &str) -> Result<v1::ListCampaignsResponse, CallError> {

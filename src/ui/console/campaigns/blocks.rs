@@ -23,14 +23,23 @@ struct Page {
     name: String,
     action: String,
     may_edit: bool,
-    /// The id, the title, the reason, and when and by whom it was blocked.
-    blocks: Vec<(String, String, String, String)>,
+    /// Whether the visitor is bound to no owner. Only an owner finds the blocks for all campaigns among its own.
+    is_operator: bool,
+    blocks: Vec<Block>,
     /// The id and the title of each track of the campaign from which the visitor has come, or of each search result.
     choices: Vec<(String, String)>,
     has_register: bool,
     search: String,
     /// Whether the search may have more results than the choices.
     has_more: bool,
+}
+
+struct Block {
+    id: String,
+    title: String,
+    /// When, by whom and why the track was blocked, as far as the visitor may know.
+    origin: String,
+    may_lift: bool,
 }
 
 pub(super) async fn show(visit: Visit) -> Answer {
@@ -58,14 +67,23 @@ pub(super) async fn show(visit: Visit) -> Answer {
         (title, "") => title.to_owned(),
         (title, artist) => format!("{title} by {artist}"),
     };
+    let is_operator = visit.info.owners.is_empty();
     let block = |block: &BlockedTrack| {
-        let who = if block.author.is_empty() { String::new() } else { format!(" by {}", block.author) };
-        let when = format!("Blocked on {}{who}", dates::day(block.blocked_ms, "UTC"));
-        (block.track_id.clone(), title(&block.track_id), block.reason.clone(), when)
+        let may_lift = is_operator || !block.locked;
+        let day = dates::day(block.blocked_ms, "UTC");
+        let origin = if !may_lift {
+            format!("Blocked on {day} by the music service. Only the service can lift this block.")
+        } else if block.author.is_empty() {
+            format!("Blocked on {day}: {}", block.reason)
+        } else {
+            format!("Blocked on {day} by {}: {}", block.author, block.reason)
+        };
+        Block { id: block.track_id.clone(), title: title(&block.track_id), origin, may_lift }
     };
     let page = Page {
         action: address(&visit, &name),
         may_edit: visit.may(Role::Campaign),
+        is_operator,
         blocks: blocked.iter().map(block).collect(),
         choices: choices.iter().map(|id| (id.clone(), title(id))).collect(),
         has_register,

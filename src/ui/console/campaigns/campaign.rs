@@ -7,6 +7,7 @@ use andante_api::v1::{
 };
 use andante_base::calendar;
 use andante_ui_shared::{
+    blocks::Blocks,
     campaign::{condition, floor, lock},
     lift,
     report::Report,
@@ -138,6 +139,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let Data { campaign, explain, reports, .. } = &data;
     let is_locked = Box::pin(lock::is_locked_for_caller(&visit.client, campaign)).await?;
     let titles = Box::pin(Titles::of_campaign(&visit.client, campaign)).await;
+    let blocks = Box::pin(Blocks::read(&visit.client)).await;
     let spec = campaign.spec.clone().unwrap_or_default();
     let unit = unit(campaign, &visit.info.currency);
     let row = Row::new(campaign, &visit.info.currency);
@@ -178,7 +180,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
             .map(|check| check.finding.clone()),
         barred: titles.in_campaign(campaign).barred_tracks,
         figures: key_figures(&data, &spec, unit),
-        tracks: rows(2).map(|rows| Ranking::of_tracks(rows, &data, &spec, &titles, unit)),
+        tracks: rows(2).map(|rows| Ranking::of_tracks(rows, &data, &spec, &titles, &blocks, unit)),
         budget: (!is_opt_in).then(|| Budget::new(campaign, &spec, explain, unit)),
         panels: totals.into_iter().chain(flight.hours(hours)).collect(),
         places: places.filter(|ranking| !ranking.best.rows.is_empty()).collect(),
@@ -277,7 +279,14 @@ impl Ranking {
     }
 
     /// The tracks without plays are listed too, unless their plays could be part of a row without a name.
-    fn of_tracks(played: &[ReportRow], data: &Data, spec: &CampaignSpec, titles: &Titles, unit: Unit) -> Self {
+    fn of_tracks(
+        played: &[ReportRow],
+        data: &Data,
+        spec: &CampaignSpec,
+        titles: &Titles,
+        blocks: &Blocks,
+        unit: Unit,
+    ) -> Self {
         let mut rows = played.to_vec();
         if played.iter().all(|row| row.kind() == ReportRowKind::Named) {
             let unplayed = spec.track_ids.iter().filter(|id| played.iter().all(|row| row.key != **id));
@@ -298,6 +307,8 @@ impl Ranking {
                 row.note = "Often skipped";
             }
         }
+        ranking.best = ranking.best.with_blocks(blocks, &spec.owner);
+        ranking.others = ranking.others.with_blocks(blocks, &spec.owner);
         if is_open(data.campaign.phase()) {
             ranking.block_link = link("/owner/blocks", &[("name", &spec.owner), ("campaign", &spec.name)]);
         }

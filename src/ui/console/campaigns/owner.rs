@@ -5,7 +5,10 @@ use andante_api::v1::{
     CampaignOrder, GetLiftRequest, GetLiftResponse, GetReportRequest, ListCampaignsRequest, ReportDimension,
 };
 use andante_base::calendar;
-use andante_ui_shared::report::{self, Report, due_micros};
+use andante_ui_shared::{
+    blocks::Blocks,
+    report::{self, Report, due_micros},
+};
 use askama::Template;
 use axum::http::StatusCode;
 use jiff::tz::TimeZone;
@@ -103,7 +106,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
 /// `path` is the address under which the page is shown.
 pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
     let name = named_owner(&visit)?;
-    let mut data = Box::pin(read(&visit, &name)).await?;
+    let (data, blocks) = tokio::join!(Box::pin(read(&visit, &name)), Box::pin(Blocks::read(&visit.client)));
+    let mut data = data?;
     aside(move || {
         let unit = Unit::Money(&visit.info.currency);
         let period = period::chosen(&visit.query);
@@ -118,7 +122,7 @@ pub(super) async fn show_at(visit: Visit, path: &'static str) -> Answer {
             let results = Results::new(by, &report.rows, unit);
             Some(Best {
                 title,
-                table: results.table(0..BEST_SHOWN),
+                table: results.table(0..BEST_SHOWN).with_blocks(&blocks, &name),
                 all_title: format!("All {key}s"),
                 all_link: link("/owner/results", &[("name", &name), ("by", key), ("period", &period)]),
                 lacks_titles: report.summary.lacks_titles,
@@ -221,7 +225,8 @@ fn key_figures(report: &Report, data: &Data) -> Vec<Figure> {
             (3, change(due_micros(&total) as f64, due_micros(&before) as f64, &amounts.show(due_micros(&before)))),
         ];
         for (position, change) in changes {
-            all[position].2 = format!("{change}\n{}", all[position].2).trim_end().to_owned();
+            // A remark continues its figure, so the comparison comes last.
+            all[position].2 = format!("{}\n{change}", all[position].2).trim_start().to_owned();
         }
     }
     all

@@ -1,7 +1,10 @@
 //! The whole ranking of an owner's tracks or artists in a period.
 
 use andante_api::v1::{GetReportRequest, ReportDimension};
-use andante_ui_shared::report::{self, Report};
+use andante_ui_shared::{
+    blocks::Blocks,
+    report::{self, Report},
+};
 use askama::Template;
 use axum::http::StatusCode;
 
@@ -33,10 +36,16 @@ struct Page {
     command: String,
 }
 
-fn results(visit: &Visit, by: ReportDimension, report: &Report) -> (String, Table, Paging) {
+fn results(
+    visit: &Visit,
+    by: ReportDimension,
+    report: &Report,
+    blocks: &Blocks,
+    owner: &str,
+) -> (String, Table, Paging) {
     let results = Results::new(by, &report.rows, Unit::Money(&report.summary.currency));
     let paging = Paging::new("/owner/results", &visit.query, results.count());
-    (dates::of_report(&report.summary), results.table(paging.rows.clone()), paging)
+    (dates::of_report(&report.summary), results.table(paging.rows.clone()).with_blocks(blocks, owner), paging)
 }
 
 /// What the query ranks, and its name.
@@ -65,6 +74,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         Err(problem) if problem.status == StatusCode::BAD_REQUEST => (None, Some(problem)),
         report => (missing.note_unless_refused("the results", report)?, None),
     };
+    let blocks = Box::pin(Blocks::read(&visit.client)).await;
     aside(move || {
         let period = period::chosen(&visit.query);
         let file = |dialect: &str| {
@@ -82,7 +92,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
             },
             form: PeriodForm::new("/owner/results", &visit, refusal.as_ref()),
             missing,
-            results: report.as_ref().map(|report| results(&visit, by, report)),
+            results: report.as_ref().map(|report| results(&visit, by, report, &blocks, &name)),
             command: text::command(["report", &period, &format!("--owner={name}"), "--by", key]),
         };
         page.form.finish(visit.show(owner_section(&visit, Section::Overview), &page.title, &page, &report))

@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, ops::Range};
 
 use andante_api::v1::{ReportDimension, ReportRow, ReportRowKind};
-use andante_ui_shared::report::group;
+use andante_ui_shared::{blocks::Blocks, report::group};
 use askama::Template;
 
 use super::spend::amounts;
@@ -43,6 +43,7 @@ pub(super) struct Table {
 pub(super) struct Outcomes {
     /// The id of a track, or the name of what else the row stands for.
     pub(super) key: String,
+    is_track: bool,
     name: String,
     /// It is empty unless the row has a page of its own.
     pub(super) link: String,
@@ -109,6 +110,7 @@ impl<'a> Results<'a> {
         let delivered = amounts(&figures, self.unit).0;
         Outcomes {
             key: key.to_owned(),
+            is_track: self.by == ReportDimension::Track && row.kind() == ReportRowKind::Named,
             name: if self.by == ReportDimension::Market { country(name) } else { name.to_owned() },
             link: if has_page { campaign_link(&row.campaign) } else { String::new() },
             artist: row.artist.clone(),
@@ -120,6 +122,18 @@ impl<'a> Results<'a> {
             skips: count(figures.skips),
             delivered: self.money.map_or_else(|| self.unit.show(delivered), |money| money.show(delivered)),
         }
+    }
+}
+
+impl Table {
+    /// Marks the rows of the tracks that this owner may not promote. A table of anything else stays as it is.
+    pub(super) fn with_blocks(mut self, blocks: &Blocks, owner: &str) -> Self {
+        for row in &mut self.rows {
+            if row.is_track && blocks.has(owner, &row.key) {
+                row.note = "Blocked";
+            }
+        }
+        self
     }
 }
 

@@ -11,6 +11,7 @@ mod view;
 use std::time::Duration;
 
 use andante_api::v1::{GetSelectionRequest, Role, Selection};
+use andante_ui_shared::blocks::Blocks;
 use askama::Template;
 use serde_json::json;
 
@@ -21,7 +22,7 @@ use self::{
 };
 use super::{
     difference::{next_month, obstacle},
-    require, tracks,
+    require,
     words::{self, counted},
 };
 use crate::{
@@ -69,10 +70,10 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let obstacle = obstacle(&selection);
     let may_change = visit.may_change(&view.owner);
     let offers = Offers { may_change, may_add: may_change && obstacle.is_none() };
-    let blocked = Box::pin(tracks::blocked(&visit, &view.owner)).await;
+    let blocks = Box::pin(Blocks::read(&visit.client)).await;
     let suggested =
-        async { if view.is_start() { Some(Suggestions::read(&visit, &view, offers, &blocked).await) } else { None } };
-    let listed = listing::read(&visit, &view, &selection, offers, &blocked);
+        async { if view.is_start() { Some(Suggestions::read(&visit, &view, offers, &blocks).await) } else { None } };
+    let listed = listing::read(&visit, &view, &selection, offers, &blocks);
     let (listing, suggested) = tokio::join!(within(LISTING_WAIT, listed), Box::pin(suggested));
     let mut missing = Missing::default();
     let listing = missing.note_unless_refused("the tracks", listing)?.unwrap_or_default();

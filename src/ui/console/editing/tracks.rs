@@ -3,12 +3,12 @@
 //! The form keeps its tracks in one text area. The buttons that add and remove tracks only edit that text, so pasted ids
 //! and a cluster without a register need nothing else.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
-use andante_api::v1::{GetTracksRequest, ListBlockedTracksRequest, ListTracksRequest, Track};
-use andante_base::owners;
+use andante_api::v1::{GetTracksRequest, ListTracksRequest, Track};
 use andante_campaign::limits::TRACKS_MAX;
 use andante_files::value;
+use andante_ui_shared::blocks::Blocks;
 use askama::Template;
 
 use super::{control::Control, words::counted};
@@ -82,14 +82,6 @@ pub(super) async fn read(visit: &Visit, names: &[String]) -> Option<Vec<Track>> 
     answer.has_register.then_some(answer.tracks)
 }
 
-/// The ids of the tracks that are blocked for an owner, as far as the visitor may know.
-pub(super) async fn blocked(visit: &Visit, owner: &str) -> BTreeSet<String> {
-    let listed = visit.client.list_blocked_tracks(ListBlockedTracksRequest { with_owners: true });
-    let mut blocks = within(READ_WAIT, listed).await.unwrap_or_default().tracks;
-    blocks.retain(|block| block.owner.is_empty() || block.owner == owners::normal(owner));
-    blocks.into_iter().map(|block| block.track_id).collect()
-}
-
 /// An entry for each id or ISRC. `known` is the result of [`read`].
 pub(super) fn entries(names: &[String], known: Option<&[Track]>) -> Vec<Entry> {
     let entry = |name: &String| {
@@ -117,9 +109,9 @@ pub(crate) async fn find(visit: &Visit, owner: &str, words: &str) -> Result<(Vec
     Ok((page.tracks, !page.next_page_token.is_empty()))
 }
 
-fn mark_blocked(entries: &mut [Entry], blocked: &BTreeSet<String>) {
+fn mark_blocked(entries: &mut [Entry], blocks: &Blocks, owner: &str) {
     for entry in entries {
-        if blocked.contains(&entry.id) {
+        if blocks.has(owner, &entry.id) {
             BLOCKED.clone_into(&mut entry.doubt);
         }
     }
@@ -132,8 +124,8 @@ impl Picker {
         let Some(known) = read(visit, &chosen).await else { return picker };
         picker.has_register = true;
         picker.chosen = entries(&chosen, Some(known.as_slice()));
-        let blocked = Box::pin(blocked(visit, owner)).await;
-        mark_blocked(&mut picker.chosen, &blocked);
+        let blocks = Box::pin(Blocks::read(&visit.client)).await;
+        mark_blocked(&mut picker.chosen, &blocks, owner);
         picker.summary = match chosen.len() {
             0 => "No track is chosen yet.".to_owned(),
             TRACKS_MAX => format!("{TRACKS_MAX} tracks are chosen, and a campaign cannot have more."),
@@ -141,14 +133,14 @@ impl Picker {
         };
         if !search.is_empty() {
             match find(visit, owner, search).await {
-                Ok((found, has_more)) => picker.show_found(&found, has_more, &chosen, &blocked),
+                Ok((found, has_more)) => picker.show_found(&found, has_more, &chosen, &blocks, owner),
                 Err(problem) => picker.status = format!("The search did not work. {}", problem.text()),
             }
         }
         picker
     }
 
-    fn show_found(&mut self, found: &[Track], has_more: bool, chosen: &[String], blocked: &BTreeSet<String>) {
+    fn show_found(&mut self, found: &[Track], has_more: bool, chosen: &[String], blocks: &Blocks, owner: &str) {
         self.status = match (found.len() as u64, has_more) {
             (0, false) => "No track has all these words in its title, artist or ISRC.".to_owned(),
             (count, false) => format!("Found: {}", counted(count, "track")),
@@ -157,7 +149,7 @@ impl Picker {
         let entry =
             |track: &Track| Entry { is_chosen: chosen.contains(&track.track_id), ..Entry::of(&track.track_id, track) };
         self.found = found.iter().map(entry).collect();
-        mark_blocked(&mut self.found, blocked);
+        mark_blocked(&mut self.found, blocks, owner);
         let addable = self.found.iter().filter(|entry| !entry.is_chosen && entry.doubt.is_empty());
         let ids: Vec<&str> = addable.map(|entry| entry.id.as_str()).collect();
         self.all_found = if ids.len() > 1 { ids.join("\n") } else { String::new() };

@@ -3,6 +3,7 @@
 use andante_api::v1::{self, SelectedArtist, SelectedTrack, Selection};
 use andante_client::{CallError, Client};
 use andante_ui_shared::{
+    blocks::Blocks,
     connect::Common,
     look::{self, in_line},
     opt_in::{self, Row},
@@ -53,10 +54,12 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     if args.by == Some(By::Artist) {
         shown.artists = Some(artists(&client, owner.clone()).await?);
     }
+    let mut blocks = Blocks::default();
     if args.by == Some(By::Track) || args.artist.is_some() {
         shown.tracks = Some(tracks(&client, owner, args.artist.unwrap_or_default()).await?);
+        blocks = Blocks::read(&client).await;
     }
-    output.result(&shown, describe)
+    output.result(&shown, |shown| describe(shown, &blocks))
 }
 
 async fn artists(client: &Client, owner: String) -> Result<Vec<SelectedArtist>, CallError> {
@@ -95,7 +98,7 @@ pub(super) fn months_table(selection: &Selection, rows: Vec<Row>) -> String {
     table.to_string()
 }
 
-fn describe(Shown { selection, artists, tracks }: &Shown) -> String {
+fn describe(Shown { selection, artists, tracks }: &Shown, blocks: &Blocks) -> String {
     let mut lines = vec![months_table(selection, opt_in::facts(selection))];
     let [this, next] = opt_in::months(selection);
     if let Some(artists) = artists {
@@ -112,7 +115,8 @@ fn describe(Shown { selection, artists, tracks }: &Shown) -> String {
         for track in tracks {
             let word = |is_selected: bool| if is_selected { "yes" } else { "no" };
             let stopped = Some(in_line(&track.stopped)).filter(|why| !why.is_empty());
-            let [id, title, artist] = [&track.track_id, &track.title, &track.artist].map(|text| in_line(text));
+            let id = track.track_id.clone() + blocks.mark(&selection.owner, &track.track_id);
+            let [id, title, artist] = [&id, &track.title, &track.artist].map(|text| in_line(text));
             table.add_row([
                 &*id,
                 &title,

@@ -23,8 +23,22 @@ struct Column {
     cell: fn(&ReportFigures, usize) -> String,
 }
 
-const SPENT: Column =
-    Column { title: "spent", is_needed: |_| true, cell: |f, decimals| look::money_in_column(f.spent_micros, decimals) };
+const SPENT: Column = Column {
+    title: "spent",
+    is_needed: |_| true,
+    cell: |f, decimals| look::money_in_column(played_micros(f), decimals),
+};
+const CHARGED: Column = Column {
+    title: "charged",
+    is_needed: |f| f.charged_micros > 0,
+    cell: |f, decimals| look::money_in_column(f.charged_micros, decimals),
+};
+/// A statement has a line for each charge, so plays and charges share a column.
+const AMOUNT: Column = Column {
+    title: "amount",
+    is_needed: |_| true,
+    cell: |f, decimals| look::money_in_column(f.spent_micros, decimals),
+};
 const CREDITED: Column = Column {
     title: "credited",
     is_needed: |f| f.credited_micros > 0,
@@ -32,8 +46,8 @@ const CREDITED: Column = Column {
 };
 const DUE: Column = Column {
     title: "due",
+    is_needed: |f| f.credited_micros > 0 || f.charged_micros > 0,
     cell: |f, decimals| signed(due_micros(f), |due| look::money_in_column(due, decimals)),
-    ..CREDITED
 };
 const BILLED: Column = Column { title: "billed", is_needed: |_| true, cell: |f, _| f.billed.to_string() };
 const REVERSED: Column =
@@ -41,10 +55,11 @@ const REVERSED: Column =
 const UNFUNDED: Column =
     Column { title: "unfunded", is_needed: |f| f.unfunded > 0, cell: |f, _| f.unfunded.to_string() };
 
-const STATEMENT_COLUMNS: [Column; 6] = [BILLED, REVERSED, UNFUNDED, Column { title: "amount", ..SPENT }, CREDITED, DUE];
+const STATEMENT_COLUMNS: [Column; 6] = [BILLED, REVERSED, UNFUNDED, AMOUNT, CREDITED, DUE];
 
-const COLUMNS: [Column; 16] = [
+const COLUMNS: [Column; 17] = [
     SPENT,
+    CHARGED,
     CREDITED,
     DUE,
     Column {
@@ -86,8 +101,9 @@ pub(super) fn table(report: &Report) -> String {
     let numbers = columns.len() + estimated.len();
     let mut table = look::table(titles.chain([String::new()]).collect::<Vec<_>>());
     let decimals = decimals(rows);
-    // The bars compare money, unless the report has none.
-    let size = |figures: &ReportFigures| if total.spent_micros > 0 { figures.spent_micros } else { figures.goal_plays };
+    // The bars compare spend, unless the report has none.
+    let size =
+        |figures: &ReportFigures| if played_micros(&total) > 0 { played_micros(figures) } else { figures.goal_plays };
     let largest = rows.iter().flat_map(|row| &row.figures).map(size).max().unwrap_or(0).max(1);
     let cells = |figures: ReportFigures, audience: Option<Audience>| {
         let estimates = audience.as_ref().map(audience::cells).unwrap_or_default().into_iter().take(estimated.len());
@@ -158,9 +174,11 @@ pub(super) fn statement(report: &Report) -> String {
     parts.join("\n")
 }
 
-/// The decimals that show the billed and the credited money of all rows exactly.
+/// The decimals that show the billed, the charged and the credited money of all rows exactly.
 fn decimals(rows: &[ReportRow]) -> usize {
-    look::decimals(rows.iter().flat_map(|row| row.figures).flat_map(|f| [f.spent_micros, f.credited_micros]))
+    look::decimals(
+        rows.iter().flat_map(|row| row.figures).flat_map(|f| [f.spent_micros, f.charged_micros, f.credited_micros]),
+    )
 }
 
 /// The period and the currency, such as `on 2027-03-14, in EUR`. `all_time` stands in if there is no period.

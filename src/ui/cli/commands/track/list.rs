@@ -10,6 +10,7 @@ use andante_api::v1::{GetTracksRequest, ListTracksRequest, Track};
 use andante_client::Client;
 use andante_rules::register::READ_MAX;
 use andante_ui_shared::{
+    blocks::Blocks,
     campaign::sheet::cell::{self, MARK},
     connect::Common,
     export::{self, Format},
@@ -100,7 +101,8 @@ pub(super) async fn get(Get { names, .. }: Get, client: &Client, output: Output)
     if found.tracks.is_empty() {
         return Err(Failure::new(NOT_FOUND, unknown).into());
     }
-    output.result(&found, |found| table(&found.tracks))?;
+    let blocks = Blocks::read(client).await;
+    output.result(&found, |found| table(&found.tracks, &blocks))?;
     if found.unknown.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -137,8 +139,9 @@ pub(super) async fn list(
         }
     }
     listed.tracks.truncate(limit as usize);
+    let blocks = Blocks::read(client).await;
     output.result(&listed, |Listed { tracks, more, registered, capacity }| {
-        let mut lines = vec![if tracks.is_empty() { "no tracks".to_owned() } else { table(tracks) }];
+        let mut lines = vec![if tracks.is_empty() { "no tracks".to_owned() } else { table(tracks, &blocks) }];
         lines
             .extend(more.then(|| format!("these are the first {limit}. Raise --limit, or use `andante track export`")));
         let fill = || format!("the register has {}, and room for about {capacity}", counted(*registered, "track"));
@@ -148,7 +151,7 @@ pub(super) async fn list(
     Ok(ExitCode::SUCCESS)
 }
 
-fn table(tracks: &[Track]) -> String {
+fn table(tracks: &[Track], blocks: &Blocks) -> String {
     let mut table = look::table(["track", "title", "artist", "ISRC", "owner", "eligible"]);
     for Track { track_id, title, artist, isrc, owner, eligible, ineligible_reason } in tracks {
         let eligible = match (eligible, ineligible_reason.as_str()) {
@@ -156,6 +159,7 @@ fn table(tracks: &[Track]) -> String {
             (false, "") => "no".to_owned(),
             (false, reason) => format!("no: {reason}"),
         };
+        let eligible = eligible + blocks.mark(owner, track_id);
         table.add_row([track_id, title, artist, isrc, owner, &eligible].map(|text| in_line(text)));
     }
     table.to_string()

@@ -3,7 +3,7 @@
 //! The register lists tracks only in the order of their ids. A page therefore reads one *part* of at most 6,000 matching
 //! tracks, and sorts that part by artist. A larger catalogue has several parts, in each of which an artist can appear.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use andante_api::v1::{
     ListSelectedArtistsRequest, ListSelectedTracksRequest, ListTracksRequest, SelectedArtist, SelectedTrack, Selection,
@@ -11,7 +11,7 @@ use andante_api::v1::{
 };
 use andante_files::value::fold;
 use andante_rules::register::READ_MAX;
-use andante_ui_shared::look::first_of;
+use andante_ui_shared::{blocks::Blocks, look::first_of};
 use serde_json::{Value, json};
 
 use super::view::{Subject, View};
@@ -103,7 +103,7 @@ pub(super) async fn read(
     view: &View,
     selection: &Selection,
     offers: Offers,
-    blocked: &BTreeSet<String>,
+    blocks: &Blocks,
 ) -> Result<Listing, Problem> {
     let months = [&selection.this_month, &selection.next_month];
     let selected_count: u64 = months.into_iter().flatten().map(|month| month.tracks).sum();
@@ -126,9 +126,9 @@ pub(super) async fn read(
                 [("owner", view.owner.as_str()), ("find", artist.name.as_str()), ("title", artist.name.as_str())];
             listing.actions.push(("Book a campaign", link("/campaigns/new", &fields)));
         }
-        track_rows(view, &artist, selected, offers, is_partial, blocked)
+        track_rows(view, &artist, selected, offers, is_partial, blocks)
     } else {
-        artists.iter().map(|artist| artist_row(view, artist, offers, is_exact, blocked)).collect()
+        artists.iter().map(|artist| artist_row(view, artist, offers, is_exact, blocks)).collect()
     };
     let skip = view.skip;
     let end = view.skip.saturating_add(ROWS_MAX);
@@ -269,7 +269,7 @@ fn artist_actions(view: &View, artist: &Artist, offers: Offers, is_exact: bool) 
     actions
 }
 
-fn artist_row(view: &View, artist: &Artist, offers: Offers, is_exact: bool, blocked: &BTreeSet<String>) -> Row {
+fn artist_row(view: &View, artist: &Artist, offers: Offers, is_exact: bool, blocks: &Blocks) -> Row {
     let count = artist.tracks.len() as u64;
     let name = |track: &Track| if track.title.is_empty() { track.track_id.clone() } else { track.title.clone() };
     let titles: Vec<String> = artist.tracks.iter().map(name).collect();
@@ -278,7 +278,7 @@ fn artist_row(view: &View, artist: &Artist, offers: Offers, is_exact: bool, bloc
         _ if is_exact && selected <= count => format!("{} of {}", text::count(selected), text::count(count)),
         _ => counted(selected, "track"),
     };
-    let blocked_count = artist.tracks.iter().filter(|track| blocked.contains(&track.track_id)).count() as u64;
+    let blocked_count = artist.tracks.iter().filter(|track| blocks.has(&view.owner, &track.track_id)).count() as u64;
     let mut doubts = Vec::new();
     for (what, tracks) in [("Not eligible", count - eligible(artist)), ("Blocked", blocked_count)] {
         if tracks > 0 {
@@ -302,28 +302,28 @@ fn track_rows(
     selected: Vec<SelectedTrack>,
     offers: Offers,
     is_partial: bool,
-    blocked: &BTreeSet<String>,
+    blocks: &Blocks,
 ) -> Vec<Row> {
     let mut selected: BTreeMap<String, SelectedTrack> =
         selected.into_iter().map(|track| (track.track_id.clone(), track)).collect();
     let mut rows = Vec::new();
     for track in &artist.tracks {
-        rows.push(track_row(view, track, &selected.remove(&track.track_id).unwrap_or_default(), offers, blocked));
+        rows.push(track_row(view, track, &selected.remove(&track.track_id).unwrap_or_default(), offers, blocks));
     }
     for state in selected.values().filter(|state| !is_partial && state.artist == artist.name) {
         let SelectedTrack { track_id, title, isrc, artist, .. } = state.clone();
         if matches(&view.search, &format!("{track_id} {title} {artist} {isrc}")) {
             let track = Track { track_id, title, isrc, eligible: true, ..Track::default() };
-            rows.push(track_row(view, &track, state, offers, blocked));
+            rows.push(track_row(view, &track, state, offers, blocks));
         }
     }
     rows.sort_by_cached_key(|row| fold(&row.title));
     rows
 }
 
-fn track_row(view: &View, track: &Track, state: &SelectedTrack, offers: Offers, blocked: &BTreeSet<String>) -> Row {
+fn track_row(view: &View, track: &Track, state: &SelectedTrack, offers: Offers, blocks: &Blocks) -> Row {
     let id = track.track_id.as_str();
-    let is_blocked = blocked.contains(id);
+    let is_blocked = blocks.has(&view.owner, id);
     let months = [state.this_month, state.next_month];
     let title = if track.title.is_empty() { id } else { track.title.as_str() };
     let mut actions = Vec::new();
@@ -370,7 +370,7 @@ mod tests {
         let offers = Offers { may_change: true, may_add: true };
         let selection = vec![selected("Älv", 1, 1), selected("Bo", 0, 1), selected("Unlisted", 2, 2)];
         let shown = |artist: &Artist| {
-            let row = artist_row(&view, artist, offers, true, &BTreeSet::new());
+            let row = artist_row(&view, artist, offers, true, &Blocks::default());
             let verbs: Vec<&str> = row.actions.iter().filter_map(|action| action.0.split(' ').next()).collect();
             format!("{}|{}|{}", row.title, row.months.join("|"), verbs.join(" "))
         };

@@ -1,9 +1,12 @@
 //! The tracks that would gain most from promotion. Their figures are for the flight of the form that their buttons open.
 
-use std::{collections::BTreeSet, iter::once, time::Duration};
+use std::{iter::once, time::Duration};
 
 use andante_api::v1::{SuggestTracksRequest, SuggestTracksResponse};
-use andante_ui_shared::forecast::{about, length};
+use andante_ui_shared::{
+    blocks::Blocks,
+    forecast::{about, length},
+};
 use axum::http::StatusCode;
 
 use super::{
@@ -38,7 +41,7 @@ pub(super) struct Suggestion {
 }
 
 impl Suggestions {
-    pub(super) async fn read(visit: &Visit, view: &View, offers: Offers, blocked: &BTreeSet<String>) -> Self {
+    pub(super) async fn read(visit: &Visit, view: &View, offers: Offers, blocks: &Blocks) -> Self {
         let has_more = !visit.query.get("suggestions").is_empty();
         let (max_tracks, wait) = if has_more { MORE } else { FEW };
         let more_link = link("/catalogue", &[("owner", &view.owner), ("suggestions", "more")]);
@@ -52,7 +55,7 @@ impl Suggestions {
             Err(_) => return Self { note: "No suggestions are available at the moment.".into(), ..Self::default() },
         };
         let mut rows = Vec::new();
-        for track in answer.tracks.iter().filter(|track| !blocked.contains(&track.track_id)) {
+        for track in answer.tracks.iter().filter(|track| !blocks.has(&view.owner, &track.track_id)) {
             let title = if track.title.is_empty() { &track.track_id } else { &track.title };
             let mut actions = Vec::new();
             if offers.may_change {
