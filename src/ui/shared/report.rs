@@ -284,9 +284,13 @@ pub fn remarks(summary: &ReportSummary, show_time: fn(u64) -> String) -> Vec<Str
         remarks.push("The amounts are final.".to_owned());
     } else if summary.final_from_ms > 0 {
         remarks.push(format!(
-            "The amounts can still change. They are final from {} on, unless {} delays that.",
+            "The amounts can still change. They are final from {} on, unless a further placement, {} delays that.",
             show_time(summary.final_from_ms),
-            if summary.currency.is_empty() { "the missing currency" } else { "an outage or an unconfirmed clock" }
+            if summary.currency.is_empty() {
+                "an outage or the missing currency"
+            } else {
+                "an outage or an unconfirmed clock"
+            }
         ));
     }
     if summary.may_be_incomplete && summary.first_day.is_empty() {
