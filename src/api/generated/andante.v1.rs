@@ -1564,7 +1564,7 @@ pub struct ReportSummary {
     /// while the cluster has no currency.
     #[prost(bool, tag = "5")]
     pub is_final: bool,
-    /// From when on the money of the period is expected to be final, in UTC milliseconds. An outage can delay that.
+    /// The earliest time at which the money of the period is final, in UTC milliseconds. Further plays can delay that.
     #[prost(uint64, tag = "6")]
     pub final_from_ms: u64,
     /// Money that was billed before feature level 4 by campaigns that ran in the period, in micros. Its days are not
@@ -4002,7 +4002,8 @@ pub mod campaign_service_client {
                 .insert(GrpcMethod::new("andante.v1.CampaignService", "UnblockTrack"));
             crate::unary::decoded(self.inner.unary(crate::unary::encoded(req), path, codec).await?)
         }
-        /// Lists the blocked tracks, sorted by id. A token that is bound to owners gets only their own blocks.
+        /// Lists the blocked tracks, sorted by id. A token that is bound to owners gets their own blocks. It also gets the
+        /// operator's blocks of their tracks, as `locked` blocks without a reason.
         ///
         /// Safe to repeat. The call changes nothing.
         pub async fn list_blocked_tracks(
@@ -4245,7 +4246,8 @@ pub mod campaign_service_server {
             tonic::Response<super::UnblockTrackResponse>,
             tonic::Status,
         >;
-        /// Lists the blocked tracks, sorted by id. A token that is bound to owners gets only their own blocks.
+        /// Lists the blocked tracks, sorted by id. A token that is bound to owners gets their own blocks. It also gets the
+        /// operator's blocks of their tracks, as `locked` blocks without a reason.
         ///
         /// Safe to repeat. The call changes nothing.
         async fn list_blocked_tracks(
