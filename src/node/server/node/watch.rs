@@ -38,7 +38,9 @@ pub(super) async fn watch_status(Sampled { host, topology, metrics, condition, c
         own_verdict = None;
         let mut judged = GetClusterStatusResponse::default();
         let mut found = Vec::new();
-        let has_window_ended = std::mem::replace(&mut window, clock.now_ms() / WINDOW_MS) != window;
+        let earlier_window = std::mem::replace(&mut window, clock.now_ms() / WINDOW_MS);
+        // After a pause of the process or a jump of its clock, the latest counts may belong to a much earlier window.
+        let has_window_ended = window == earlier_window + 1;
         if leads || is_alone {
             let (reports, catalogs, conditions) = tokio::join!(
                 host.reports_without_probes(deadline),
