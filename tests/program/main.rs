@@ -13,7 +13,7 @@ mod bucket;
 mod cli;
 mod clients;
 mod cluster_settings;
-#[path = "../common/mod.rs"]
+#[path = "../common/common.rs"]
 mod common;
 mod console;
 mod copies;

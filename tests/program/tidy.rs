@@ -72,7 +72,7 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ("cluster/env/", "sockets", "the seam"),
     ("cluster/env/", "randomness", "the seam"),
     (
-        "cluster/storage/state_sled/",
+        "cluster/storage/state_sled",
         "threads",
         "waits for sled's own threads to release a file, on a blocking thread and never in the simulation",
     ),
@@ -93,10 +93,10 @@ const ALLOWED: &[(&str, &str, &str)] = &[
     ),
     ("src/data/ingest/", "threads", "a client"),
     ("src/data/file_store/", "threads", "a client"),
-    ("src/tools/load/", "threads", "a client"),
-    ("src/tools/bench/", "randomness", "a client with synthetic traffic from a seeded generator"),
-    ("src/tools/demo/", "threads", "a client"),
-    ("src/tools/demo/", "randomness", "a client with synthetic traffic from a seeded generator"),
+    ("src/tools/load", "threads", "a client"),
+    ("src/tools/bench", "randomness", "a client with synthetic traffic from a seeded generator"),
+    ("src/tools/demo", "threads", "a client"),
+    ("src/tools/demo", "randomness", "a client with synthetic traffic from a seeded generator"),
     ("src/tools/market/shocks.rs", "randomness", "an offline tool with a seeded generator"),
 ];
 
@@ -232,11 +232,10 @@ fn modules_import_only_lower_layers() {
         sources(&folder, &mut files);
         for file in files {
             let name = file.strip_prefix(&folder).expect("below the folder").with_extension("");
-            let mut module: Vec<&str> = name.iter().filter_map(|part| part.to_str()).collect();
+            let module: Vec<&str> = name.iter().filter_map(|part| part.to_str()).collect();
             if matches!(module[0], "lib" | "generated") {
                 continue;
             }
-            module.retain(|part| *part != "mod");
             let Some(own) = layer(module[0]) else {
                 found.push(format!("{}: add its module to the table of layers", file.display()));
                 continue;
@@ -275,7 +274,7 @@ fn assert_no_cycles(folder: &str) {
     let mut imports = BTreeSet::new();
     for file in files {
         let name = file.strip_prefix(&folder).expect("below the folder").with_extension("");
-        let module: Vec<&str> = name.iter().filter_map(|part| part.to_str()).filter(|part| *part != "mod").collect();
+        let module: Vec<&str> = name.iter().filter_map(|part| part.to_str()).collect();
         let code = without_tests_and_comments(&fs::read_to_string(&file).expect("a source is readable"));
         for used in used_paths(&module, &code) {
             if let Some(at) = module.iter().zip(&used).position(|(own, used)| own != used) {
@@ -344,11 +343,11 @@ fn every_file_of_tests_is_a_module_of_its_binary() {
         let manifest = folder.ancestors().find_map(|above| fs::read_to_string(above.join("Cargo.toml")).ok()).unwrap();
         let mut files = Vec::new();
         sources(&folder, &mut files);
-        for file in files.iter().filter(|file| !file.ends_with("main.rs") && **file != folder.join("mod.rs")) {
-            let module = if file.ends_with("mod.rs") { file.parent().unwrap() } else { &file.with_extension("") };
+        for file in files.iter().filter(|file| !file.ends_with("main.rs") && **file != folder.join("common.rs")) {
+            let module = file.with_extension("");
             let name = module.file_name().unwrap().display();
             let parent = module.parent().unwrap();
-            let declaring = [parent.join("main.rs"), parent.join("mod.rs"), parent.with_extension("rs")];
+            let declaring = [parent.join("main.rs"), parent.join("common.rs"), parent.with_extension("rs")];
             let mut texts = declaring.iter().filter_map(|path| fs::read_to_string(path).ok());
             let is_module = texts.any(|text| text.contains(&format!("mod {name};")));
             let is_binary = manifest.contains(&format!("{name}.rs\""));

@@ -5,7 +5,7 @@
 
 mod browser;
 mod clients;
-#[path = "../common/mod.rs"]
+#[path = "../common/common.rs"]
 mod common;
 mod dangers;
 mod demo;

@@ -61,12 +61,14 @@ fn the_book_uses_no_other_module_of_the_core() {
     let mut sources = Vec::new();
     let mut found = Vec::new();
     read(&core.join("book"), &mut sources);
+    let root = core.join("book.rs");
+    sources.push((root.display().to_string(), std::fs::read_to_string(&root).unwrap()));
     assert!(sources.len() > 30, "the book has moved: {} files", sources.len());
     for (path, text) in &sources {
         let code: String = code_of(text).map(|(_, line)| line.trim()).collect();
         let foreign = crate_modules(&code).into_iter().filter(|module| !["book", "proto"].contains(module));
         found.extend(foreign.map(|module| format!("{path}: move what it needs from `{module}` into the book")));
-        let leaves_folder = code.contains("super::super") || path.ends_with("book/mod.rs") && code.contains("super::");
+        let leaves_folder = code.contains("super::super") || path.ends_with("book.rs") && code.contains("super::");
         if leaves_folder || code.contains("super::{super") {
             found.push(format!("{path}: write paths that leave the folder with `crate::`"));
         }

@@ -24,7 +24,7 @@ mod token;
 /// Records in the directory (`andante.access.v1`).
 mod proto {
     #![allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all)]
-    include!("generated/andante.access.v1.rs");
+    include!("access/generated/andante.access.v1.rs");
 }
 
 pub use certificate::{CertificateSource, ServerTls};

@@ -10,5 +10,5 @@ pub use links::{CallError, Dial, Links};
 /// Messages, client and server of `andante.peer.v1`.
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all)]
 pub mod v1 {
-    include!("generated/andante.peer.v1.rs");
+    include!("peer/generated/andante.peer.v1.rs");
 }
