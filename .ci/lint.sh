@@ -20,7 +20,8 @@ lint_protos() (
 
 # No message or field of the latest release may disappear or change its meaning, apart from the API's intended breaks in
 # .ci/released/breaks.txt. .ci/released/level-N holds the images of the .proto files of feature level N.
-# deploy/releasing.md says how to add a level.
+# deploy/releasing.md says how to add a level. Buf takes a renamed message for another type, so an internal message that is
+# renamed gets its new name in the images too. Its fields are then still compared.
 unbroken_protos() (
     buf=$(realpath "$tools/bin/buf")
     released=$(realpath "$(ls -d .ci/released/level-* | sort -V | tail -1)")

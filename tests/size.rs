@@ -20,7 +20,7 @@ static MEMORY: dhat::Alloc = dhat::Alloc;
 
 const CAMPAIGNS: usize = 500;
 const DAY_MS: u64 = 86_400_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Bytes of a campaign at rest, and of one that delivers. The stores of this test are in memory, and count, too.
 const AT_REST_MAX: usize = 2_900;
@@ -47,7 +47,7 @@ async fn until(what: &str, is_true: impl Fn() -> bool) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, becomes_true).await.unwrap_or_else(|_| panic!("{what}"));
+    timeout(WAIT_MAX, becomes_true).await.unwrap_or_else(|_| panic!("{what}"));
 }
 
 /// A flush or a scan in the background takes more memory for a moment, which the campaigns do not keep.
@@ -69,7 +69,7 @@ async fn slate_allocations(node: &Node, mix: &Mix, now_ms: u64) -> u64 {
     for message in messages {
         let call = SlateCall::decode(message).expect("decodes");
         let permit = node.workload().admit_counted(Pool::Scores, 1).expect("has room");
-        let reply = node.router().build_slate(&call, Some(permit), Instant::now() + PATIENCE).await;
+        let reply = node.router().build_slate(&call, Some(permit), Instant::now() + WAIT_MAX).await;
         assert!(reply.placements().next().is_some(), "nothing was placed");
     }
     (HeapStats::get().total_blocks - before) / SLATES
@@ -100,7 +100,7 @@ async fn a_campaign_takes_little_memory_and_work_only_while_it_is_asked_for() {
 
     for CampaignSpec { name, track_ids, budget_micros, .. } in mix.specs(end_ms) {
         let spec = proto::Spec { tracks: track_ids, end_ms, budget_micros, hold_ms: 300_000, ..campaign::spec(&name) };
-        node.campaigns().create(&name, spec, Instant::now() + PATIENCE).await.expect("creates");
+        node.campaigns().create(&name, spec, Instant::now() + WAIT_MAX).await.expect("creates");
     }
     until("all campaigns are counted", || metric(&node, "andante_published_cells") == CAMPAIGNS as u64).await;
     each_keeps_at_most(AT_REST_MAX, "at rest").await;

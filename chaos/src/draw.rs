@@ -64,7 +64,7 @@ impl Plan {
             latency_ms: *dice.pick(&[(0, 2), (1, 5), (1, 10), (2, 40)]),
             sync_micros: *dice.pick(&[(0, 0), (1_000, 2_000), (1_000, 8_000), (2_000, 30_000)]),
             blocking_micros: *dice.pick(&[(0, 0), (100, 1_000), (1_000, 10_000)]),
-            queue_places: *Dice::new(seed, "queues").pick(&[0, 0, 0, 16, 4, 2]),
+            queue_capacity: *Dice::new(seed, "queues").pick(&[0, 0, 0, 16, 4, 2]),
             skews_ms: vec![0; hosts as usize],
             load,
             faults_ms: dice.within(60_000..=75_000),
@@ -139,7 +139,7 @@ impl Plan {
             fault.draw(&plan, &dice)
         })?;
         plan.settings.allowance_life_max_ms = hold_ms;
-        (plan.shards, plan.queue_places, plan.beyond) = (plan.shards.min(4), 0, false);
+        (plan.shards, plan.queue_capacity, plan.beyond) = (plan.shards.min(4), 0, false);
         plan.skews_ms = vec![0; (plan.nodes + plan.load.clients) as usize];
         plan.faults_ms = CALM_MS + shape.for_ms;
         plan.schedule = vec![last(fault, shape, plan.faults_ms)];

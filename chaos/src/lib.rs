@@ -1,7 +1,7 @@
 //! The whole cluster in a deterministic simulation: one process per seed plays real nodes and clients over a simulated
 //! network, clocks and disks, under faults, and holds them to their promises at every step.
 //!
-//! Imports run one way: [`plan`], [`events`], [`ledger`], [`witness`], [`world`], [`workloads`], then [`faults`] and [`oracles`], and
+//! Imports run one way: [`plan`], [`events`], [`ledger`], [`monitor`], [`world`], [`workloads`], then [`faults`] and [`oracles`], and
 //! last [`simulation`].
 //!
 //! [`real`] plays the real program instead, on a network with real faults.
@@ -20,6 +20,7 @@ pub mod ledger;
 pub mod linearizability;
 pub mod logs;
 pub mod markers;
+pub mod monitor;
 pub mod mutants;
 pub mod oracles;
 pub mod plan;
@@ -28,6 +29,5 @@ pub mod report;
 pub mod simulation;
 pub mod trace;
 pub mod validate;
-pub mod witness;
 pub mod workloads;
 pub mod world;

@@ -23,7 +23,6 @@ mod opt_ins;
 mod organic;
 mod overspend;
 mod placements;
-mod places;
 mod plays;
 mod positions;
 mod promises;
@@ -33,6 +32,7 @@ mod replies;
 mod reservations;
 mod restores;
 mod reversals;
+mod runners_up;
 mod situations;
 mod slates;
 mod statements;
@@ -52,8 +52,8 @@ use crate::{
     events::{Applied, ClientEvent, Event, Measured, NodeEvent, Stored},
     ledger::Ledger,
     markers::Markers,
+    monitor::{Monitor, Verdict},
     plan::Plan,
-    witness::{Verdict, Witness},
     world::World,
 };
 
@@ -146,15 +146,15 @@ impl Oracles {
     }
 
     /// Forgets everything about the former cluster, after the accountant has lost it.
-    pub fn begin_new_cluster(&self, plan: &Plan, witness: &Witness) {
-        *self.0.lock() = all(plan, &witness.markers, &witness.ledger);
+    pub fn begin_new_cluster(&self, plan: &Plan, monitor: &Monitor) {
+        *self.0.lock() = all(plan, &monitor.markers, &monitor.ledger);
         self.begin_accounting();
     }
 
     /// Does the same after a disaster, but the ledger goes on judging what clients are told.
-    pub fn outlive_cluster(&self, plan: &Plan, witness: &Witness) {
-        self.begin_new_cluster(plan, witness);
-        self.0.lock().push(Box::new(told::Told::new(plan, witness.ledger.clone())));
+    pub fn outlive_cluster(&self, plan: &Plan, monitor: &Monitor) {
+        self.begin_new_cluster(plan, monitor);
+        self.0.lock().push(Box::new(told::Told::new(plan, monitor.ledger.clone())));
     }
 
     /// Shows an event to each oracle.
@@ -176,7 +176,7 @@ impl Oracles {
     /// Lets each oracle make a check between two ticks, and records a broken promise.
     pub fn inspect(&self, world: &World, check: impl Fn(&mut dyn Oracle, &World) -> Found) {
         if let Err((oracle, what)) = self.each(|oracle| check(oracle, world)) {
-            world.witness.broken(oracle, what, world.now_ms());
+            world.monitor.broken(oracle, what, world.now_ms());
         }
     }
 
@@ -212,7 +212,7 @@ fn all(plan: &Plan, markers: &Arc<Markers>, ledger: &Arc<Mutex<Ledger>>) -> Vec<
         Box::new(calls::Calls::new(markers.clone())),
         Box::new(caps::Caps::new(plan, markers.clone())),
         Box::new(listed_caps::ListedCaps::new(markers.clone())),
-        Box::new(places::Places::new(markers.clone())),
+        Box::new(runners_up::RunnersUp::new(markers.clone())),
         Box::new(positions::Positions::new(markers.clone())),
         Box::new(listener_cost::ListenerCost::new(markers.clone())),
         Box::new(reservations::Reservations::new(markers.clone())),

@@ -44,7 +44,7 @@ pub struct Plan {
     pub blocking_micros: (u64, u64),
     /// Limit for the capacity of queues between tasks; 0: the product's own capacities.
     #[serde(default)]
-    pub queue_places: u32,
+    pub queue_capacity: u32,
     /// How far each host's clock is off from the start, milliseconds: the nodes', then the clients'.
     pub skews_ms: Vec<i64>,
     /// What clients do.

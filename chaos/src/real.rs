@@ -10,11 +10,11 @@ pub mod machine;
 mod nodes;
 mod operator;
 mod page;
-mod patience;
 mod probes;
 pub mod schedule;
 mod setup;
 pub mod verdict;
+mod wait;
 
 use std::{ops::Range, sync::atomic::Ordering, time::Duration};
 
@@ -28,10 +28,10 @@ use self::{
     machine::Machine,
     nodes::Nodes,
     operator::Operator,
-    patience::{PATIENCE, until},
     probes::Probes,
     schedule::{Fault, Kind},
     verdict::{Period, Verdict},
+    wait::{WAIT_MAX, until},
 };
 pub use self::{load::Played, setup::Setup};
 
@@ -116,7 +116,7 @@ async fn play(setup: &Setup, machine: &Machine) -> anyhow::Result<Verdict> {
         nodes.kill(node).await?;
     }
     nodes.heal(&[]).await?;
-    let mut auditor = MeteredClient::new(operator.config.clone(), Timeouts { call: PATIENCE, outage: PATIENCE })?;
+    let mut auditor = MeteredClient::new(operator.config.clone(), Timeouts { call: WAIT_MAX, outage: WAIT_MAX })?;
     match Box::pin(load.audit(&mut auditor)).await {
         Ok(findings) => broken.extend(verdict::money(&findings)),
         Err(error) => broken.push(format!("recovery: the cluster did not answer the audit: {error:#}")),
@@ -240,11 +240,11 @@ impl Course<'_> {
             drop(flood);
             self.heal(nodes, &episode.faults).await?;
             if let Err(error) = self.operator.until_healthy().await {
-                self.broken.push(format!("recovery: the cluster was not healthy {PATIENCE:?} after a fault: {error}"));
+                self.broken.push(format!("recovery: the cluster was not healthy {WAIT_MAX:?} after a fault: {error}"));
                 break;
             }
             if let Err(error) = self.until_serve_only_answers(nodes).await {
-                self.broken.push(format!("recovery: {error} {PATIENCE:?} after a fault"));
+                self.broken.push(format!("recovery: {error} {WAIT_MAX:?} after a fault"));
                 break;
             }
             if nodes.times_forgotten > times_forgotten {

@@ -18,10 +18,10 @@ use self::conditions::{
 use crate::{
     clock::begin_before_month_end,
     faults,
+    monitor::Monitor,
     oracles::{self, Oracles},
     plan::{Injection, Plan},
     report::Report,
-    witness::Witness,
     workloads,
     world::{End, World, client::Stage},
 };
@@ -50,8 +50,8 @@ const UNREPORTED_MS: u64 = 2 * 50_000;
 /// Plays a plan. What nodes keep beside their disks lies below `root` meanwhile.
 pub fn run(plan: &Plan, root: &Path) -> Report {
     oracles::watch_panics();
-    if plan.queue_places != 0 {
-        limit_queues(plan.queue_places as usize);
+    if plan.queue_capacity != 0 {
+        limit_queues(plan.queue_capacity as usize);
     }
     if plan.load.opt_ins {
         begin_before_month_end();
@@ -59,24 +59,24 @@ pub fn run(plan: &Plan, root: &Path) -> Report {
     let mut run = Run::new(plan, root);
     let faults_ms = run.play();
     let world = &run.world;
-    let witness = &world.witness;
-    let (hash, events) = witness.trace.digest();
+    let monitor = &world.monitor;
+    let (hash, events) = monitor.trace.digest();
     let torn: u64 = world.nodes.iter().map(|node| node.disks().torn_tails_cut()).sum();
-    (0..torn).for_each(|_| witness.markers.hit("torn-tail-cut"));
+    (0..torn).for_each(|_| monitor.markers.hit("torn-tail-cut"));
     Report {
         seed: plan.seed,
-        violation: witness.violation(),
+        violation: monitor.violation(),
         simulated_ms: world.now_ms(),
         faults_ms,
-        settles: witness.settles.load(Ordering::Relaxed),
+        settles: monitor.settles.load(Ordering::Relaxed),
         faults: world.faults.clone(),
-        markers: witness.markers.counts(),
-        rpcs: witness.rpcs(),
+        markers: monitor.markers.counts(),
+        rpcs: monitor.rpcs(),
         trace: format!("{hash:016x}"),
         events,
         mutant_hits: None,
         plan: plan.clone(),
-        timeline: witness.timeline(),
+        timeline: monitor.timeline(),
     }
 }
 
@@ -94,8 +94,8 @@ impl Run {
         let ledger = Arc::default();
         let oracles = Arc::new(Oracles::new(plan, &markers, &ledger));
         let judges = oracles.clone();
-        let witness = Witness::new(markers, ledger, move |event| judges.judge(event));
-        let mut world = World::new(plan, root.to_owned(), witness);
+        let monitor = Monitor::new(markers, ledger, move |event| judges.judge(event));
+        let mut world = World::new(plan, root.to_owned(), monitor);
         for client in &world.clients {
             world.sim.client(&*client.name, workloads::run(client.clone()));
         }
@@ -128,7 +128,7 @@ impl Run {
         self.heal();
         // More was destroyed than the shards can survive: only wrong answers count.
         if self.world.is_beyond() {
-            self.world.witness.markers.hit("more-lost-than-survives");
+            self.world.monitor.markers.hit("more-lost-than-survives");
             if self.advance(WORK_MS) {
                 self.world.enter(Stage::Quiet);
                 self.finish_clients();
@@ -148,7 +148,7 @@ impl Run {
     fn step(&mut self) -> bool {
         self.world.step();
         self.oracles.inspect(&self.world, |oracle, world| oracle.tick(world));
-        self.world.witness.violation().is_none()
+        self.world.monitor.violation().is_none()
     }
 
     /// Advances the simulation by a time; false: a promise is broken.
@@ -180,7 +180,7 @@ impl Run {
                     "timed out after {within_ms} ms, waiting until {what}; {why}{}",
                     describe_open(&self.world)
                 );
-                self.world.witness.broken("liveness", what, end_ms);
+                self.world.monitor.broken("liveness", what, end_ms);
                 return false;
             }
         }
@@ -209,7 +209,7 @@ impl Run {
         let now_ms = self.world.now_ms();
         let Some(fault) = faults::by_name(&injection.fault) else {
             let what = format!("there is no fault named {}", injection.fault);
-            return self.world.witness.broken("plan", what, now_ms);
+            return self.world.monitor.broken("plan", what, now_ms);
         };
         if let Some(end) = fault.begin(&mut self.world, injection) {
             let end = match fault.disturbs_network() {
@@ -220,7 +220,7 @@ impl Run {
             let on = &injection.on;
             let amount = injection.amount;
             let for_ms = injection.for_ms;
-            self.world.witness.line(now_ms, &format!("{} on {on:?}, {amount}, for {for_ms} ms", injection.fault));
+            self.world.monitor.line(now_ms, &format!("{} on {on:?}, {amount}, for {for_ms} ms", injection.fault));
             self.ends.push((now_ms + injection.for_ms, injection.fault.clone(), end));
         }
     }
@@ -234,7 +234,7 @@ impl Run {
         for (_, fault, end) in over {
             let had_effect = end(&mut self.world);
             self.world
-                .witness
+                .monitor
                 .line(now_ms, &format!("{fault} has ended{}", if had_effect { "" } else { ", without effect" }));
             self.world.faults.entry(fault).or_default().seen += u64::from(had_effect);
         }
@@ -306,6 +306,6 @@ impl Run {
             return false;
         }
         self.oracles.inspect(&self.world, |oracle, _| oracle.clients_finished());
-        self.world.witness.violation().is_none()
+        self.world.monitor.violation().is_none()
     }
 }

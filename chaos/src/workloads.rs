@@ -41,7 +41,7 @@ use crate::world::client::Client;
 /// A client's process: all workloads at once, for ever.
 ///
 /// # Errors
-/// None: a client reports its failures to the witness.
+/// None: a client reports its failures to the monitor.
 pub async fn run(client: Arc<Client>) -> turmoil::Result {
     let ordinary = async {
         tokio::select! {

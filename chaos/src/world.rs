@@ -42,9 +42,9 @@ use crate::{
     clock::{Skew, epoch_ms},
     dice::Dice,
     events::NodeEvent,
+    monitor::Monitor,
     plan::{Plan, ZONES},
     report::FaultCount,
-    witness::Witness,
 };
 
 /// A run ends long before.
@@ -77,7 +77,7 @@ pub struct World {
     /// The plan of the run.
     pub plan: Arc<Plan>,
     /// Observes everything.
-    pub witness: Arc<Witness>,
+    pub monitor: Arc<Monitor>,
     /// Counts the messages between hosts.
     pub traffic: Arc<Traffic>,
     /// The nodes that the plan counts.
@@ -130,9 +130,9 @@ pub struct World {
 
 impl World {
     /// The world of a plan, at its first moment. Its clients have no work yet.
-    pub fn new(plan: &Plan, root: PathBuf, witness: Arc<Witness>) -> Self {
+    pub fn new(plan: &Plan, root: PathBuf, monitor: Arc<Monitor>) -> Self {
         let plan = Arc::new(plan.clone());
-        let traffic = Arc::new(Traffic::new(witness.trace.clone()));
+        let traffic = Arc::new(Traffic::new(monitor.trace.clone()));
         let (latency_min, latency_max) = plan.latency_ms;
         let mut sim = turmoil::Builder::new()
             .rng_seed(plan.seed)
@@ -153,9 +153,9 @@ impl World {
         let nodes: Vec<_> = (0..names.len())
             .map(|position| {
                 let traffic = traffic.clone();
-                let witness = witness.clone();
+                let monitor = monitor.clone();
                 let sabotage = sabotage.clone();
-                Arc::new(NodeSlot::new(position, addresses.clone(), &plan, &root, traffic, witness, sabotage))
+                Arc::new(NodeSlot::new(position, addresses.clone(), &plan, &root, traffic, monitor, sabotage))
             })
             .collect();
         let stage = Arc::new(StageClock::default());
@@ -163,8 +163,8 @@ impl World {
         let clients: Vec<_> = (0..plan.load.clients as usize)
             .map(|position| {
                 let traffic = traffic.clone();
-                let witness = witness.clone();
-                Arc::new(Client::new(position, plan.clone(), desk.clone(), traffic, witness, stage.clone()))
+                let monitor = monitor.clone();
+                Arc::new(Client::new(position, plan.clone(), desk.clone(), traffic, monitor, stage.clone()))
             })
             .collect();
         let skews = nodes.iter().map(|node| &node.skew).chain(clients.iter().map(|client| &client.skew));
@@ -190,7 +190,7 @@ impl World {
             snapshot_crashes: vec![0; nodes.len()],
             executor_trap: None,
             plan,
-            witness,
+            monitor,
             traffic,
             nodes,
             addresses,
@@ -266,7 +266,7 @@ impl World {
     pub fn step(&mut self) {
         if let Err(error) = self.sim.step() {
             // Clients never end and nodes never fail: a task has panicked.
-            self.witness.broken("endings", format!("a task panicked: {error}"), self.now_ms());
+            self.monitor.broken("endings", format!("a task panicked: {error}"), self.now_ms());
             return;
         }
         let now_ms = self.now_ms();
@@ -293,7 +293,7 @@ impl World {
                     if !runs {
                         if self.nodes[node].is_removed.swap(false, Ordering::Relaxed) {
                             // The node has reported that its data can be deleted. It comes back as a new node.
-                            self.witness.markers.hit("node-forgotten-and-rejoined");
+                            self.monitor.markers.hit("node-forgotten-and-rejoined");
                             self.wipe(node, &NodeEvent::Removed);
                         }
                         self.sim.bounce(&*self.nodes[node].name);
@@ -429,7 +429,7 @@ impl World {
         let crash = slot.disks().crash(&self.dice);
         self.sim.crash(&*slot.name);
         let now_ms = self.now_ms();
-        self.witness.node_event(slot.position, &NodeEvent::Crashed(crash), now_ms);
+        self.monitor.node_event(slot.position, &NodeEvent::Crashed(crash), now_ms);
     }
 
     /// Stops a node's machine, once, shortly after the node has next written a snapshot or begun to receive one, and
@@ -475,7 +475,7 @@ impl World {
         let Some(mut trap) = self.executor_trap.take_if(|trap| trap.caught.is_none()) else { return };
         // Not always the first step: a move goes through several.
         if let Some((node, state)) = trap.check(self.running()).filter(|_| self.dice.one_in(2)) {
-            self.witness.markers.hit(match state {
+            self.monitor.markers.hit(match state {
                 StepState::Moving => "executor-crashed-as-a-step-began",
                 StepState::Done => "executor-crashed-as-a-step-arrived",
                 _ => "executor-crashed-as-a-step-went-back",
@@ -494,7 +494,7 @@ impl World {
 
     fn wipe(&mut self, node: usize, why: &NodeEvent) {
         self.nodes[node].lose_disks();
-        self.witness.node_event(node, why, self.now_ms());
+        self.monitor.node_event(node, why, self.now_ms());
     }
 
     /// Stops all machines. The disks of all nodes but one are lost for good, and that one is to go on without the
@@ -502,7 +502,7 @@ impl World {
     pub fn lose_all_but(&mut self, left: usize) {
         self.crash_all();
         self.majority_lost_ms = Some(epoch_ms() + self.now_ms());
-        self.witness.majority_lost(self.now_ms());
+        self.monitor.majority_lost(self.now_ms());
         (0..self.nodes.len()).filter(|node| *node != left).for_each(|node| self.wipe(node, &NodeEvent::DiskLost));
         self.nodes[left].send(Errand::GoOn);
     }
@@ -628,7 +628,7 @@ impl World {
 
     /// Begins a stage.
     pub fn enter(&self, stage: Stage) {
-        self.witness.line(self.now_ms(), &format!("--- {stage:?}"));
+        self.monitor.line(self.now_ms(), &format!("--- {stage:?}"));
         self.stage.set(stage);
     }
 }

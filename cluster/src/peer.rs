@@ -445,10 +445,10 @@ impl Peers {
 
     /// Takes in what a linked peer sends regularly: its start, which includes its address, and the copies that it has
     /// refused. A peer that opened the link itself may be known here under an old address.
-    pub(crate) fn heard(&self, from: NodeId, start: Option<NodeStart>, refused_copies: Vec<String>) {
+    pub(crate) fn receive_notice(&self, from: NodeId, start: Option<NodeStart>, refused_copies: Vec<String>) {
         let Connector { starts, addresses, .. } = &*self.inner.connector;
         let tells_start = start.is_some();
-        starts.heard(from, start, refused_copies);
+        starts.receive_notice(from, start, refused_copies);
         // The notice itself may come from an earlier start of the peer, so the admitted start decides.
         if tells_start && let Some(address) = starts.address(from) {
             addresses.lock().correct(from, address);

@@ -30,4 +30,4 @@ pub mod work;
 
 pub use crate::directory::REPLICATION;
 pub use few_nodes::weakness;
-pub use observed::{HEARD_WITHIN, Observation, Place, PlanInput, Progress, ProgressOf, UnderWay};
+pub use observed::{Observation, Place, PlanInput, Progress, ProgressOf, REPLY_WITHIN, UnderWay};

@@ -38,7 +38,7 @@ pub struct DiskStores {
 }
 
 impl DiskStores {
-    /// `clock` measures syncs and schedules writes of the log's witness file.
+    /// `clock` measures syncs and schedules writes of the log's watermark file.
     pub fn new(clock: Arc<dyn Clock>, log: LogEngineConfig) -> Self {
         Self { clock, log }
     }

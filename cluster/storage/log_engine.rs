@@ -7,12 +7,12 @@
 //! | `helpers` | reads from disk; deletes files no longer needed |
 //! | `cleaning` | deleting files gives way to the writer |
 //! | `files` | the file system under raft-engine |
-//! | `witness` | a second file: up to where the log is synced |
+//! | `watermark` | a second file: up to where the log is synced |
 //! | `scan`, `format` | distinguishes a torn tail from damage before the log is opened |
 //! | `store` | opens it all |
 //! | `shared`, `config` | what the parts have in common |
 //!
-//! On disk: `engine/` (raft-engine's append and rewrite queues), `witness`, `lock`.
+//! On disk: `engine/` (raft-engine's append and rewrite queues), `witness` (the watermark), `lock`.
 
 mod batch;
 mod cleaning;
@@ -25,7 +25,7 @@ mod scan;
 mod shared;
 mod store;
 mod view;
-mod witness;
+mod watermark;
 mod writer;
 
 use std::{
@@ -106,7 +106,7 @@ impl EngineLogStore {
         let writer = Writer {
             shared: shared.clone(),
             watch: opened.watch.clone(),
-            witness_due_micros: clock.monotonic_micros() + config::WITNESS_INTERVAL.as_micros() as u64,
+            watermark_due_micros: clock.monotonic_micros() + config::WATERMARK_INTERVAL.as_micros() as u64,
             clock,
             engine: Some(opened.engine),
             helpers,

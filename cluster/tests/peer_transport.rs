@@ -402,7 +402,7 @@ async fn every_peer_receives_the_groups_that_a_node_leads() {
     nodes[1].handler.leads.lock().clone_from(&led);
     nodes[1].peers.notify_leads();
     for other in [0, 2] {
-        until("the notice has arrived", || nodes[other].handler.heard.lock().get(&2) == Some(&led)).await;
+        until("the notice has arrived", || nodes[other].handler.received.lock().get(&2) == Some(&led)).await;
     }
 }
 

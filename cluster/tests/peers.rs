@@ -67,7 +67,7 @@ pub(crate) struct Handler {
     pub(crate) installs: AtomicU64,
     pub(crate) wrap: Mutex<Option<Wrap>>,
     pub(crate) leads: Mutex<Vec<LedGroup>>,
-    pub(crate) heard: Mutex<BTreeMap<NodeId, Vec<LedGroup>>>,
+    pub(crate) received: Mutex<BTreeMap<NodeId, Vec<LedGroup>>>,
     /// Whether the replicas here refuse to vote.
     pub(crate) abstains: AtomicBool,
     /// The deadline of the last report.
@@ -133,7 +133,7 @@ impl PeerHandler for Handler {
     }
 
     fn peer_leads(&self, from: NodeId, notice: LeadsNotice) {
-        self.heard.lock().insert(from, notice.groups);
+        self.received.lock().insert(from, notice.groups);
     }
 
     fn link_changed(&self, node: NodeId, up: bool) {

@@ -200,7 +200,7 @@ proptest! {
         let all: BTreeSet<NodeId> = voter_sets.iter().flatten().copied().collect();
         let leader = *leader.get(&all.iter().copied().collect::<Vec<_>>());
         let learners = learners.difference(&all).copied().collect();
-        let near = Progress { matched: Some(5), heard_ago: Some(Duration::ZERO) };
+        let near = Progress { matched: Some(5), last_reply_ago: Some(Duration::ZERO) };
         let progress = (1..7).map(|node| (node, near)).collect();
         let mut group = Group { leader, voter_sets, learners, configured_at: 5, committed: true, last_log: 5, progress };
         let wanted = Members::of_shard(&target.into_iter().collect::<Vec<_>>(), has_standbys);
@@ -239,7 +239,7 @@ proptest! {
         };
         prop_assume!(survives(&voters) >= 0);
         let leader = *leader.get(&voters.iter().filter(answers).copied().collect::<Vec<_>>());
-        let near = Progress { matched: Some(5), heard_ago: Some(Duration::ZERO) };
+        let near = Progress { matched: Some(5), last_reply_ago: Some(Duration::ZERO) };
         let mut group = Group {
             leader,
             voter_sets: vec![voters.clone()],

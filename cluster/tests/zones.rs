@@ -33,7 +33,7 @@ fn survives(zones: &Zones, voters: &[NodeId]) -> bool {
 /// The voters that the directory chooses after these. A second choice must change nothing.
 fn elect(zones: &Zones, voters: &[NodeId], gone: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let nodes: BTreeSet<NodeId> = zones.keys().copied().collect();
-    let near = Progress { matched: Some(5), heard_ago: Some(Duration::ZERO) };
+    let near = Progress { matched: Some(5), last_reply_ago: Some(Duration::ZERO) };
     let electorate =
         Electorate { nodes: nodes.clone(), gone: gone.clone(), zones: zones.clone(), ..Electorate::default() };
     let choose = |voters: BTreeSet<NodeId>| {

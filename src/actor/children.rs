@@ -49,7 +49,7 @@ pub(super) struct Children {
     parkings: TimerQueue,
     quota: Quota,
     /// The actors that wait for a tick. They are ordered by the monotonic time since which they wait plus their
-    /// patience, so the busiest go first and none waits for ever.
+    /// delay, so the busiest go first and none waits for ever.
     steps: TimerQueue,
     /// Campaigns that wait for an actor to be started. Campaigns with traffic at this tick go before them.
     backlog: BTreeSet<u64>,
@@ -135,7 +135,7 @@ impl Children {
         due.extend(from_fn(|| self.wakes.pop(now_ms)));
         due.retain(|key| {
             let Some(child) = self.children.get(key) else { return true };
-            self.steps.set_earlier(*key, monotonic_ms + child.cell.schedule().patience_ms(monotonic_ms));
+            self.steps.set_earlier(*key, monotonic_ms + child.cell.schedule().delay_max_ms(monotonic_ms));
             false
         });
         self.pending_requests.clear();

@@ -62,7 +62,7 @@ pub fn majority(own_ms: i64, others_ms: impl IntoIterator<Item = i64>, voters: u
 
 /// What another node says about the verified time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Witness {
+pub enum ClockReading {
     /// It has verified this time, in UTC milliseconds.
     Verified(u64),
     /// It has no verified time yet.
@@ -186,13 +186,13 @@ impl NodeClock {
     }
 
     /// Learns the verified time from all other nodes that can hold shards.
-    pub fn learn_verified(&self, others: &[Witness]) {
+    pub fn learn_verified(&self, others: &[ClockReading]) {
         for other in others {
-            if let Witness::Verified(verified_ms) = *other {
+            if let ClockReading::Verified(verified_ms) = *other {
                 self.verify(verified_ms.min(self.agreed_ms()));
             }
         }
-        if !others.contains(&Witness::Silent) && self.verified_ms().is_none() {
+        if !others.contains(&ClockReading::Silent) && self.verified_ms().is_none() {
             self.verify(self.assumed_ms.load(Ordering::Relaxed));
         }
     }
@@ -448,7 +448,7 @@ mod tests {
 
     #[test]
     fn a_new_node_takes_its_verified_time_from_the_others_if_any_of_them_has_one() {
-        use Witness::{New, Silent, Verified};
+        use ClockReading::{New, Silent, Verified};
         let own_ms = 100 * GAP_MAX_MS;
         for (others, expected) in [
             (&[Verified(5), Verified(9), New][..], Some(9)),
@@ -470,10 +470,10 @@ mod tests {
     fn a_long_gap_counts_if_another_node_has_measured_it() {
         let (_, clock) = clock_at(100 * GAP_MAX_MS);
         clock.verify(9);
-        clock.learn_verified(&[Witness::New]);
-        clock.learn_verified(&[Witness::Verified(5)]);
+        clock.learn_verified(&[ClockReading::New]);
+        clock.learn_verified(&[ClockReading::Verified(5)]);
         assert_eq!(clock.verified_ms(), Some(9));
-        clock.learn_verified(&[Witness::Verified(clock.now_ms())]);
+        clock.learn_verified(&[ClockReading::Verified(clock.now_ms())]);
         assert_eq!(clock.unverified_ms(), 0);
     }
 

@@ -37,9 +37,9 @@ pub const STEPS: usize = Step::Unbilled as usize + 1;
 
 /// One count for each step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts(pub [u64; STEPS]);
+pub struct StepCounts(pub [u64; STEPS]);
 
-impl Counts {
+impl StepCounts {
     /// These counts for some steps, and 0 for the others.
     pub fn of<const N: usize>(steps: [(Step, u64); N]) -> Self {
         let mut counts = Self::default();
@@ -60,7 +60,7 @@ impl Counts {
     }
 }
 
-impl AddAssign for Counts {
+impl AddAssign for StepCounts {
     fn add_assign(&mut self, more: Self) {
         for (count, more) in self.0.iter_mut().zip(more.0) {
             *count = count.saturating_add(more);
@@ -68,7 +68,7 @@ impl AddAssign for Counts {
     }
 }
 
-impl Index<Step> for Counts {
+impl Index<Step> for StepCounts {
     type Output = u64;
 
     fn index(&self, step: Step) -> &u64 {
@@ -76,7 +76,7 @@ impl Index<Step> for Counts {
     }
 }
 
-impl IndexMut<Step> for Counts {
+impl IndexMut<Step> for StepCounts {
     fn index_mut(&mut self, step: Step) -> &mut u64 {
         &mut self.0[step as usize]
     }

@@ -1,5 +1,5 @@
 //! The RPCs of `andante.v1` in one table: which role a caller needs, whether a call changes something, and in which
-//! pool it takes a place. Authorization, admission, metrics, deadlines and health checks derive from it.
+//! pool it takes a permit. Authorization, admission, metrics, deadlines and health checks derive from it.
 
 use crate::access::Role;
 
@@ -35,7 +35,7 @@ macro_rules! pools {
         /// A kind of work, of which a node does only so much at once.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Pool {
-            $(#[doc = concat!("The places of ", $holders, ".")] $pool,)+
+            $(#[doc = concat!("The permits of ", $holders, ".")] $pool,)+
         }
 
         impl Pool {
@@ -52,7 +52,7 @@ macro_rules! pools {
                 [$($name,)+][self as usize]
             }
 
-            /// What takes its places, as error messages say it.
+            /// What takes its permits, as error messages say it.
             pub fn holders(self) -> &'static str {
                 [$($holders,)+][self as usize]
             }
@@ -120,7 +120,7 @@ macro_rules! rpcs {
                 }
             }
 
-            /// The pool in which a call usually takes its place. A report about one campaign is only a query, and so is
+            /// The pool in which a call usually takes its permit. A report about one campaign is only a query, and so is
             /// a call for an owner's usage.
             pub fn pool(self) -> Pool {
                 match self {

@@ -55,7 +55,7 @@ pub fn to_book(spec: &v1::CampaignSpec, now_ms: u64) -> proto::Spec {
     spec
 }
 
-/// Settings for the API. The goal and the end of a carrier exist only for the book, so they are left out.
+/// Settings for the API. The goal and the end of an opt-in part exist only for the book, so they are left out.
 pub fn to_wire(spec: &proto::Spec) -> v1::CampaignSpec {
     let billable = match spec.billable() {
         proto::Kind::Impression => v1::BillableKind::Impression,

@@ -1,8 +1,8 @@
 //! Admission: decides which calls a node takes on, and when bulk work may use a processor.
 //!
-//! The table in [`rpc`](crate::rpc) gives each RPC a [`Pool`] of places, and each pool belongs to a [`Class`].
+//! The table in [`rpc`](crate::rpc) gives each RPC a [`Pool`] of permits, and each pool belongs to a [`Class`].
 //!
-//! - `places` shares the places of a pool among callers, and keeps a reserve for operators.
+//! - `permits` shares the permits of a pool among callers, and keeps a reserve for operators.
 //! - `job` runs a call in short pieces, and `turns` lets the pieces of bulk work yield to slates.
 //! - `load` finds out how long slates wait, and bounds their queue.
 //!
@@ -11,7 +11,7 @@
 
 mod job;
 mod load;
-mod places;
+mod permits;
 mod turns;
 
 use std::{
@@ -26,10 +26,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::time::Instant;
 
 pub use self::job::{Job, checkpoint, is_yielding};
-pub use self::places::{Place, Stalled, Tenant};
+pub use self::permits::{Permit, Stalled, Tenant};
 use self::{
     load::Load,
-    places::{Limits, Places},
+    permits::{Limits, Permits},
     turns::Turns,
 };
 use crate::{
@@ -43,10 +43,10 @@ const SHORT_RETRY: Duration = Duration::from_millis(20);
 /// The time before a retry of bulk work.
 const BULK_RETRY: Duration = Duration::from_secs(1);
 
-/// The limits of each pool. One owner gets at most half of the places of a shared pool that are not reserved.
+/// The limits of each pool. One owner gets at most half of the permits of a shared pool that are not reserved.
 fn limits(pool: Pool, settings: &Settings) -> Limits {
     match pool {
-        // Slates that wait for tokens have their own places, because they must not shut out score requests.
+        // Slates that wait for tokens have their own permits, because they must not shut out score requests.
         Pool::Scores | Pool::Claims => Limits::unshared(settings.max_scores_in_flight),
         Pool::Outcomes => Limits::unshared(settings.max_events_in_flight),
         Pool::Calls => Limits::shared(4_096),
@@ -79,10 +79,10 @@ pub enum Refused {
     /// Scores wait too long for a processor.
     #[error("the node is overloaded, so it refuses further {} for now", .0.holders())]
     Overload(Pool),
-    /// The pool has no free place.
+    /// The pool has no free permit.
     #[error("the node is handling too many {}, so it refused this call", .0.holders())]
     Full(Pool),
-    /// The free places are kept for other callers.
+    /// The free permits are kept for other callers.
     #[error("this caller already has its share of the node's {}, so the node refused this call", .0.holders())]
     Share(Pool),
 }
@@ -98,13 +98,13 @@ impl Refused {
 /// All work that a node has admitted.
 pub struct Workload {
     /// By the pool's number.
-    pools: Vec<Arc<Places>>,
+    pools: Vec<Arc<Permits>>,
     load: Load,
     turns: Turns,
     metrics: Arc<Metrics>,
 }
 
-/// Places of scores, claims or outcomes. They are free again when this is dropped.
+/// Permits of scores, claims or outcomes. They are free again when this is dropped.
 pub struct Counted<'a> {
     taken: &'a Gauge,
     count: i64,
@@ -138,21 +138,21 @@ impl Drop for Queued {
 impl Workload {
     /// Creates empty pools with the limits of these settings.
     pub fn new(settings: &Settings, metrics: Arc<Metrics>) -> Arc<Self> {
-        let places = |pool: &Pool| Places::new(*pool, limits(*pool, settings), metrics.work.of(*pool).clone());
-        let pools = Pool::ALL.iter().map(places).collect();
+        let permits = |pool: &Pool| Permits::new(*pool, limits(*pool, settings), metrics.work.of(*pool).clone());
+        let pools = Pool::ALL.iter().map(permits).collect();
         Arc::new(Self { pools, load: Load::new(settings), turns: Turns::new(), metrics })
     }
 
-    /// Takes a place. If the pool has a queue, the caller waits for one for at most `patience`.
+    /// Takes a permit. If the pool has a queue, the caller waits for one for at most `wait_max`.
     ///
     /// # Errors
     /// See [`Refused`].
-    pub async fn admit(&self, pool: Pool, tenant: Tenant, patience: Duration) -> Result<Place, Refused> {
-        let admitted = self.pools[pool as usize].take(tenant, self.load.is_strained(), patience).await;
+    pub async fn admit(&self, pool: Pool, tenant: Tenant, wait_max: Duration) -> Result<Permit, Refused> {
+        let admitted = self.pools[pool as usize].take(tenant, self.load.is_strained(), wait_max).await;
         admitted.inspect_err(|refused| self.count(*refused))
     }
 
-    /// Takes places without a lock, or refuses at once. The pools of scores, claims and outcomes use only this.
+    /// Takes permits without a lock, or refuses at once. The pools of scores, claims and outcomes use only this.
     pub fn admit_counted(&self, pool: Pool, count: usize) -> Result<Counted<'_>, Refused> {
         let size = i64::from(self.pools[pool as usize].size());
         let count = i64::try_from(count).unwrap_or(i64::MAX);
@@ -273,15 +273,15 @@ mod tests {
         for pool in
             [Pool::Calls, Pool::Reports, Pool::Queries, Pool::Imports, Pool::Watches, Pool::Pages, Pool::Uploads]
         {
-            let mut places = Vec::new();
+            let mut permits = Vec::new();
             let mut shares = Vec::new();
             while shares.last() != Some(&0) {
                 let tenant = owner(&format!("label-{}", shares.len()));
-                let before = places.len();
-                while let Ok(place) = workload.admit(pool, tenant, Duration::ZERO).await {
-                    places.push(place);
+                let before = permits.len();
+                while let Ok(permit) = workload.admit(pool, tenant, Duration::ZERO).await {
+                    permits.push(permit);
                 }
-                shares.push(places.len() - before);
+                shares.push(permits.len() - before);
             }
             let size = workload.pools[pool as usize].size() as usize;
             assert!(2 * shares[0] <= size && shares[1] > 0, "{pool:?}: {shares:?}");

@@ -18,17 +18,17 @@
 //! | `token_terms` | Remembers the owner and the daily cap under which tokens were issued. |
 //! | `journal` | Keeps adjustments, and the times that a restore or a recovery has lost. |
 //! | `accounts` | Keeps the state, the entries and the closed months of owners' accounts. |
-//! | `carriers` | Changes and renews the campaigns that carry opt-ins, and logs their tracks. |
+//! | `opt_in_parts` | Changes and renews the campaigns that carry opt-ins, and logs their tracks. |
 //! | `feed` | Keeps the rows that readers have not acknowledged. |
 //! | `close` | Closes and forgets allowances, purges campaigns, and moves shard time. |
 //! | `histories`, `removed` | Keep the history of each campaign, also after its removal. |
 //! | `periods` | Keeps each campaign's tracks and listeners by month and by week. |
 //! | `archive` | The map of encoded records that holds histories, tails, the feed, the journal, the register and accounts. |
 //! | `register` | Keeps the shard's part of the track register. |
-//! | `bars` | Records the tracks that a campaign must not promote. |
+//! | `restrictions` | Records the tracks that a campaign must not promote. |
 //! | `by_owner` | Finds the campaigns and the histories of an owner. |
 //! | `plays` | Counts the recent plays of each track. |
-//! | `heard` | Records plays for frequency caps. |
+//! | `cap_plays` | Records plays for frequency caps. |
 //! | `delete` | Deletes campaigns, and remembers them so that retries get the right answer. |
 //! | `final_ledgers` | Keeps the ledgers of deleted campaigns. |
 //! | `rights` | Fences the writes of expired reservations, locks pauses, and spares other owners' final ledgers. |
@@ -65,13 +65,12 @@ pub mod allowance;
 mod apply;
 mod archive;
 mod backup;
-mod bars;
 mod billable;
 mod billing;
 mod bitmap;
 mod by_owner;
 mod campaign;
-pub mod carriers;
+pub(crate) mod cap_plays;
 mod check;
 mod close;
 mod cuts;
@@ -82,7 +81,6 @@ mod expiring;
 mod feed;
 mod final_ledgers;
 mod former_tracks;
-pub(crate) mod heard;
 mod histories;
 pub mod history;
 mod journal;
@@ -92,6 +90,7 @@ pub(crate) mod late;
 pub mod ledger;
 pub(crate) mod limits;
 mod loss;
+pub mod opt_in_parts;
 mod periods;
 pub(crate) mod plan;
 pub mod plays;
@@ -100,6 +99,7 @@ mod register;
 mod removed;
 pub mod request;
 mod restore;
+mod restrictions;
 mod rights;
 pub(crate) mod safe;
 mod silences;
@@ -181,8 +181,8 @@ pub struct Book {
     purges: BTreeSet<(u64, u64)>,
     /// Deleted campaigns that await late plays, by the end of their last late window.
     removals: BTreeSet<(u64, u64)>,
-    /// Carriers by the time at which they are renewed, or deleted for lack of tracks.
-    carriers_due: BTreeSet<(u64, u64)>,
+    /// Opt-in parts by the time at which they are renewed, or deleted for lack of tracks.
+    opt_in_parts_due: BTreeSet<(u64, u64)>,
     /// Campaigns with recorded plays, by the time at which they next forget some.
     listener_expiries: BTreeSet<(u64, u64)>,
     removed: removed::RemovedHistories,
@@ -245,7 +245,7 @@ impl Book {
             closed_expiries: BTreeSet::new(),
             purges: BTreeSet::new(),
             removals: BTreeSet::new(),
-            carriers_due: BTreeSet::new(),
+            opt_in_parts_due: BTreeSet::new(),
             listener_expiries: BTreeSet::new(),
             totals: Totals::default(),
             account_stamps: accounts::Stamps::new(),
@@ -339,8 +339,8 @@ impl Book {
         let history = self.removed.due_ms(purge_after_ms);
         let tail = self.tails.due_ms().map(|until_ms| until_ms.saturating_add(skew_margin_ms));
         let removal = self.removals.first().map(|(until_ms, _)| until_ms.saturating_add(skew_margin_ms));
-        let carrier = self.carriers_due.first().map(|(due_ms, _)| *due_ms);
-        [close, forget, purge, deletion, final_ledger, lapse, history, tail, removal, carrier]
+        let opt_in_part = self.opt_in_parts_due.first().map(|(due_ms, _)| *due_ms);
+        [close, forget, purge, deletion, final_ledger, lapse, history, tail, removal, opt_in_part]
             .into_iter()
             .flatten()
             .min()
@@ -405,7 +405,7 @@ impl Book {
         let payers = state.token_terms.iter().map(|terms| terms.owner.as_str());
         self.by_owner.add(&name, payers.chain([state.spec.owner.as_str()]));
         self.totals.add(state.money());
-        self.list_bars(&state);
+        self.list_restrictions(&state);
         self.longest_late_window_ms = self.longest_late_window_ms.max(state.longest_late_window_ms);
         let slot = Some(Slot::new(Arc::new(state)));
         let at = match self.free_slots.pop() {
@@ -432,9 +432,9 @@ impl Book {
         let over_since_ms = state.over_since_ms();
         let forgets_ms = state.forgets_listeners_ms();
         let removal = state.removal();
-        let carrier_due = state.carrier_due();
+        let opt_in_part_due = state.opt_in_part_due();
         self.removals.extend(removal);
-        self.carriers_due.extend(carrier_due);
+        self.opt_in_parts_due.extend(opt_in_part_due);
         self.purges.insert((over_since_ms, key));
         self.listener_expiries.extend(forgets_ms.map(|at_ms| (at_ms, key)));
     }
@@ -446,12 +446,12 @@ impl Book {
         let over_since_ms = state.over_since_ms();
         let forgets_ms = state.forgets_listeners_ms();
         let removal = state.removal();
-        let carrier_due = state.carrier_due();
+        let opt_in_part_due = state.opt_in_part_due();
         if let Some(removal) = removal {
             self.removals.remove(&removal);
         }
-        if let Some(due) = carrier_due {
-            self.carriers_due.remove(&due);
+        if let Some(due) = opt_in_part_due {
+            self.opt_in_parts_due.remove(&due);
         }
         self.purges.remove(&(over_since_ms, key));
         if let Some(at_ms) = forgets_ms {
@@ -465,7 +465,7 @@ impl Book {
         let state = &self.state(at).clone();
         self.slots[at as usize] = None;
         self.totals.remove(state.money());
-        self.unlist_bars(state);
+        self.unlist_restrictions(state);
         assert!(state.open.is_empty() && state.ledger.open_micros() == 0, "a removed campaign has no reserved money");
         for allowance in state.closed.values() {
             self.closed_expiries.remove(&Due::forgetting(state.key, allowance));

@@ -1,6 +1,6 @@
 //! Predicts the plays that promotion can deliver, from the requests that the nodes have counted.
 //!
-//! 1. Each node keeps [`Counts`]. A row says how often a track was a candidate, and which boost it needed to enter the
+//! 1. Each node keeps [`ForecastCounts`]. A row says how often a track was a candidate, and which boost it needed to enter the
 //!    slate. Beside the rows, the node keeps the candidates of a few hundred requests.
 //! 2. The node that makes a forecast pools the counts of all nodes as [`Evidence`].
 //! 3. [`predict`] takes each campaign's supply from the rows. It then replays the sampled requests with all campaigns'
@@ -25,7 +25,7 @@ mod table;
 
 pub use self::{
     campaign::{Bidder, Bystander, Campaign, Market, Question, market_code},
-    counts::{Counts, Request, request_weight},
+    counts::{ForecastCounts, Request, request_weight},
     evidence::Evidence,
     model::{Answer, Interval, Limit, Outlook, Prediction, REQUESTS_MIN, TrackPrediction, predict},
     row::ROW_BYTES,

@@ -120,7 +120,7 @@ impl Spec {
         self.goal().kind().money(amount)
     }
 
-    /// The same settings for the carrier of an opt-in.
+    /// The same settings for the opt-in part of an opt-in.
     pub fn into_opt_in(self) -> Self {
         Self { budget_micros: MICROS_MAX, price_micros: 1, counts_plays: true, opt_in: Some(OptIn::default()), ..self }
     }

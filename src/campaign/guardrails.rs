@@ -8,10 +8,10 @@ mod recent;
 
 pub use self::{
     filter::{Capped, FrequencyFilter},
-    history::History,
+    history::ListenerHistory,
     recent::RecentPlacements,
 };
-pub use crate::book::heard::groups::{FrequencyLimit, Heard, Play};
+pub use crate::book::cap_plays::groups::{CapPlays, FrequencyLimit, Play};
 
 /// How many placements a slate of this size may have, rounded down.
 pub fn slate_placements(slate_size: u32, promoted_share: f64) -> usize {

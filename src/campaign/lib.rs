@@ -11,7 +11,7 @@
 //!   [`spec`] checks settings against [`limits`]. A [`quote`] proves a winning bid, and a [`token`] proves a placement.
 //!   Digests compare the campaigns of a [`backup`], and [`lift`] estimates what the promotion has added.
 //!   [`statement`] decides when a period is final, and [`audience`] estimates how many listeners it had.
-//!   The campaigns that carry opt-ins have [`carrier_names`].
+//!   The campaigns that carry opt-ins have [`opt_in_part_names`].
 //! - Delivery: a [`score`] uses the learned [`quality`], and [`merge`] picks winners within the [`guardrails`].
 //!   For a [`slate`], each campaign bids one boost, under a ceiling that holds the [`listener_cost`].
 //!   Each [`opt_in`] bids for what paid campaigns leave of that cost.
@@ -24,7 +24,6 @@
 pub mod audience;
 pub mod backup;
 pub mod book;
-pub mod carrier_names;
 pub mod controller;
 pub mod explain;
 pub mod forecast;
@@ -36,6 +35,7 @@ pub mod listener_cost;
 pub mod markets;
 pub mod merge;
 pub mod opt_in;
+pub mod opt_in_part_names;
 pub mod pacing;
 mod packed;
 pub mod propensity;

@@ -20,7 +20,7 @@ pub use self::method::Method;
 use crate::{
     guardrails::FrequencyLimit,
     history::{
-        History,
+        SpendHistory,
         buckets::{BUCKETS, Count, MILLION, PLAIN_COUNTS, WEIGHTED_COUNTS},
     },
 };
@@ -83,7 +83,7 @@ pub struct Needed {
     pub held_out: u64,
 }
 
-impl History {
+impl SpendHistory {
     /// Whether its lift may be too high, because held-out listeners reached a cap sooner than the others.
     /// `has_listener_cap` says whether the cluster caps the promotions of all campaigns together.
     pub fn may_bias_lift(&self, has_listener_cap: bool) -> bool {

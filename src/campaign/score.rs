@@ -102,7 +102,7 @@ const FEW_WINS: f32 = 4.0;
 impl Weights {
     /// The highest boost in a request that shows that better opportunities will come.
     #[inline]
-    pub fn patient_boost(&self) -> f64 {
+    pub fn initial_boost(&self) -> f64 {
         if self.offer_mu == 0.0 && self.throttle.credit < FEW_WINS { FIRST_BOOST } else { f64::INFINITY }
     }
 

@@ -5,9 +5,9 @@
 
 use super::{
     book::safe::is_billable,
-    carrier_names::is_carrier_name,
     limits::*,
     markets::{is_market, suggest},
+    opt_in_part_names::is_opt_in_part_name,
     proto::{Kind, Spec},
 };
 pub use crate::book::safe::{check_safe, is_name};
@@ -50,7 +50,7 @@ pub fn normalise(spec: &mut Spec) {
 pub fn validate_new(spec: &Spec, now_ms: u64) -> Result<(), Vec<FieldError>> {
     let mut errors = Errors::default();
     validate_fields(spec, None, &mut errors);
-    errors.check("name", !is_carrier_name(&spec.name), || "has the form that is reserved for opt-ins".into());
+    errors.check("name", !is_opt_in_part_name(&spec.name), || "has the form that is reserved for opt-ins".into());
     if validate_flight(spec, now_ms, &mut errors) {
         errors.check("end_ms", spec.end_ms > now_ms, || "must be in the future".into());
     }

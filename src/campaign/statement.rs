@@ -11,7 +11,7 @@ use andante_machine::mutant;
 use crate::{
     book::CampaignState,
     day::{DAY_MS, HOUR_MS},
-    history::{Dimension, History},
+    history::{Dimension, SpendHistory},
     limits::{ALLOWANCE_LIFE_MAX_MS, HISTORY_KEPT_MS, HOLD_MAX_MS, SKEW_MARGIN_MAX_MS},
     proto::{LostTime, TokenTerms},
     request::admits,
@@ -46,7 +46,12 @@ pub struct Finality {
 impl Period<'_> {
     /// Until when a campaign can bill or credit money of the period, or 0 if it no longer can. `first_window_end_ms` is
     /// the end of the oldest late window that its shard still has open.
-    pub fn open_until_ms(&self, state: &CampaignState, history: &History, first_window_end_ms: Option<u64>) -> u64 {
+    pub fn open_until_ms(
+        &self,
+        state: &CampaignState,
+        history: &SpendHistory,
+        first_window_end_ms: Option<u64>,
+    ) -> u64 {
         if state.spec.counts_plays {
             return 0;
         }
@@ -70,7 +75,7 @@ impl Period<'_> {
     }
 
     /// Whether tokens with these terms may belong to the statement.
-    fn covers(&self, terms: &TokenTerms, state: &CampaignState, history: &History) -> bool {
+    fn covers(&self, terms: &TokenTerms, state: &CampaignState, history: &SpendHistory) -> bool {
         let is_assumed = terms.assumed_window_ms.is_some();
         let first_day = match terms.day {
             Some(day) if !is_assumed => day.number,

@@ -11,7 +11,7 @@ use tonic::{Code, ConnectError, Request, Response, Status, TimeoutExpired};
 use super::{
     Client,
     channel::Service,
-    discovery::Heard,
+    discovery::Discovered,
     error::{CallError, Unreached},
     home::TwoClusters,
     pool::{Endpoint, InFlight, Tried},
@@ -233,13 +233,14 @@ impl<'a> Attempts<'a> {
     /// Picks the node of the next attempt, and returns it with the attempt's time limit.
     async fn begin(&mut self, limit: Duration) -> Result<(Arc<Endpoint>, Duration), (Failure, Status)> {
         // A new client does not know yet which nodes are frozen, cut off or in another cluster.
-        let heard = &self.client.shared.nodes.heard;
-        let needed = if self.kind.serves_listener() { Heard::One } else { Heard::Enough };
-        if *heard.borrow() < needed {
+        let discovered = &self.client.shared.nodes.discovered;
+        let needed = if self.kind.serves_listener() { Discovered::One } else { Discovered::Enough };
+        if *discovered.borrow() < needed {
             let until = Instant::now() + limit / SHARE_OF_AN_ATTEMPT;
-            let _late = timeout_at(until, heard.subscribe().wait_for(|heard| *heard >= needed)).await.is_err();
+            let _late =
+                timeout_at(until, discovered.subscribe().wait_for(|discovered| *discovered >= needed)).await.is_err();
         }
-        if needed == Heard::Enough {
+        if needed == Discovered::Enough {
             let refusal = |why: TwoClusters| (Failure::Final, Status::failed_precondition(why.to_string()));
             self.client.shared.head.home.choose().map_err(refusal)?;
         }

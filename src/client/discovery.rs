@@ -1,4 +1,4 @@
-//! Finds the nodes behind the configured addresses, and tells new calls when enough of them have been heard.
+//! Finds the nodes behind the configured addresses, and tells new calls when enough of them have answered.
 //!
 //! A name with one IP address is one node. Once a name has several, each of them is a node of its own, so that calls and
 //! health checks reach all of them.
@@ -35,7 +35,7 @@ type Task = AbortOnDropHandle<()>;
 
 /// How much a new client knows of its nodes. It only grows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Heard {
+pub(super) enum Discovered {
     /// Any node may still be frozen or cut off.
     Nobody,
     /// One node serves, which is enough for a score.
@@ -47,7 +47,7 @@ pub(super) enum Heard {
 /// The nodes of a client.
 pub(super) struct Nodes {
     pub(super) pool: Pool,
-    pub(super) heard: watch::Sender<Heard>,
+    pub(super) discovered: watch::Sender<Discovered>,
     opener: Opener,
     /// The names whose first lookup has not ended.
     unresolved: AtomicUsize,
@@ -80,10 +80,10 @@ impl Nodes {
         let endpoints = addresses.iter().enumerate().map(open).collect::<Result<Vec<_>, _>>()?;
         // With one address there is nothing to choose.
         let has_choice = endpoints.len() > 1;
-        endpoints.iter().filter(|_| has_choice).for_each(|endpoint| endpoint.mark_unheard());
+        endpoints.iter().filter(|_| has_choice).for_each(|endpoint| endpoint.mark_unchecked());
         let nodes = Arc::new(Self {
             pool: Pool::new(endpoints.clone(), Arc::clone(&opener.env.clock), Arc::clone(&opener.env.rng)),
-            heard: watch::Sender::new(Heard::Nobody),
+            discovered: watch::Sender::new(Discovered::Nobody),
             opener,
             unresolved: AtomicUsize::new(addresses.iter().filter(|address| address.is_name()).count()),
         });
@@ -105,20 +105,20 @@ impl Nodes {
         AbortOnDropHandle::new(tokio::spawn(health::follow(endpoint, move || nodes.review())))
     }
 
-    /// Updates what is [`Heard`].
+    /// Updates what is [`Discovered`].
     fn review(&self) {
         // The lock of the value puts the reviews in order.
-        self.heard.send_if_modified(|heard| {
+        self.discovered.send_if_modified(|discovered| {
             let all = self.pool.all();
             let is_resolved = self.unresolved.load(Ordering::Relaxed) == 0;
-            let are_all_heard = all.iter().all(|endpoint| !endpoint.is_awaited.load(Ordering::Relaxed));
+            let are_all_checked = all.iter().all(|endpoint| !endpoint.is_awaited.load(Ordering::Relaxed));
             let now = match self.pool.has_ready() {
-                _ if is_resolved && are_all_heard => Heard::Enough,
-                true if is_resolved && self.opener.head.home.has_majority(all.len()) => Heard::Enough,
-                true => Heard::One,
-                false => Heard::Nobody,
+                _ if is_resolved && are_all_checked => Discovered::Enough,
+                true if is_resolved && self.opener.head.home.has_majority(all.len()) => Discovered::Enough,
+                true => Discovered::One,
+                false => Discovered::Nobody,
             };
-            now > std::mem::replace(heard, now.max(*heard))
+            now > std::mem::replace(discovered, now.max(*discovered))
         });
     }
 
@@ -132,7 +132,7 @@ impl Nodes {
             if found.len() > usize::from(known.contains_key(&None)) {
                 for ip in &found {
                     let open =
-                        |place| self.opener.open(place, &address, Some(*ip)).ok().inspect(|new| new.mark_unheard());
+                        |place| self.opener.open(place, &address, Some(*ip)).ok().inspect(|new| new.mark_unchecked());
                     if !known.contains_key(&Some(*ip))
                         && let Some(endpoint) = self.pool.add(open)
                     {

@@ -26,11 +26,11 @@ enum Ended {
     NotSupported,
 }
 
-/// Watches one node for as long as its client uses it. `heard` is called after its first health check has ended.
-pub(super) async fn follow(endpoint: Arc<Endpoint>, heard: impl Fn()) {
+/// Watches one node for as long as its client uses it. `on_checked` is called after its first health check has ended.
+pub(super) async fn follow(endpoint: Arc<Endpoint>, on_checked: impl Fn()) {
     let checked = || {
         if endpoint.is_awaited.swap(false, Ordering::Relaxed) {
-            heard();
+            on_checked();
         }
     };
     let serves = || {

@@ -130,7 +130,7 @@ use self::{
     discovery::{Nodes, Opener},
     home::Home,
     outage::Outage,
-    pool::PLACES,
+    pool::SLOTS,
     retry::Budget,
 };
 
@@ -176,7 +176,7 @@ impl Client {
         let kept = env.is_none().then(|| config.clone());
         let env = env.unwrap_or_else(CallerEnv::production);
         let checked = config::check(&config)?;
-        let home = Arc::new(Home::new(PLACES));
+        let home = Arc::new(Home::new(SLOTS));
         let token = token.unwrap_or_else(|| Arc::new(Token::new(checked.authorization, config.reread_token)));
         let head = Head { token, home };
         let trust = checked.tls.map(|tls| Arc::new(Trust::new(tls, config.reread_ca)));

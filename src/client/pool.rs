@@ -30,7 +30,7 @@ use super::{
 };
 
 /// The configured addresses, and as many that were found behind their names.
-pub(super) const PLACES: usize = 2 * ADDRESSES_MAX;
+pub(super) const SLOTS: usize = 2 * ADDRESSES_MAX;
 /// Time constant with which old latencies decay.
 const LATENCY_DECAY: Duration = Duration::from_secs(5);
 /// Consecutive unanswered calls after which a node that still accepts connections is ejected.
@@ -57,7 +57,7 @@ pub(super) struct Endpoint {
     /// The watch of the node's health broke, and the node has not reported since that it serves.
     unconfirmed: AtomicBool,
     /// The node has not answered its first health check yet.
-    unheard: AtomicBool,
+    unchecked: AtomicBool,
     /// The node's first health check has neither been answered nor failed.
     pub(super) is_awaited: AtomicBool,
     /// Consecutive failures.
@@ -110,7 +110,7 @@ impl Endpoint {
             throttle: Mutex::default(),
             draining: AtomicBool::new(false),
             unconfirmed: AtomicBool::new(false),
-            unheard: AtomicBool::new(false),
+            unchecked: AtomicBool::new(false),
             is_awaited: AtomicBool::new(false),
             failures: AtomicU32::new(0),
             unanswered: AtomicU32::new(0),
@@ -151,14 +151,14 @@ impl Endpoint {
     }
 
     /// Ranks the node below those that are known to serve, until it reports that it does.
-    pub(super) fn mark_unheard(&self) {
-        self.unheard.store(true, Ordering::Relaxed);
+    pub(super) fn mark_unchecked(&self) {
+        self.unchecked.store(true, Ordering::Relaxed);
         self.is_awaited.store(true, Ordering::Relaxed);
     }
 
     /// The node accepts calls.
     pub(super) fn mark_serving(&self) {
-        self.unheard.store(false, Ordering::Relaxed);
+        self.unchecked.store(false, Ordering::Relaxed);
         self.draining.store(false, Ordering::Relaxed);
         self.unconfirmed.store(false, Ordering::Relaxed);
         self.mark_answering();
@@ -211,8 +211,8 @@ impl Endpoint {
             Health::Draining
         } else if self.unconfirmed.load(Ordering::Relaxed) || self.ejected_until.load(Ordering::Relaxed) > now_micros {
             Health::Ejected
-        } else if self.unheard.load(Ordering::Relaxed) {
-            Health::Unheard
+        } else if self.unchecked.load(Ordering::Relaxed) {
+            Health::Unchecked
         } else {
             Health::Ready
         }
@@ -276,7 +276,7 @@ impl InFlight {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Health {
     Ready,
-    Unheard,
+    Unchecked,
     Ejected,
     /// Or in another cluster.
     Draining,
@@ -307,7 +307,7 @@ impl Pool {
     /// Adds the endpoint that `make` returns for a free place, if there is one.
     pub(super) fn add(&self, make: impl FnOnce(usize) -> Option<Arc<Endpoint>>) -> Option<Arc<Endpoint>> {
         let mut all = self.endpoints.write();
-        let endpoint = make((ADDRESSES_MAX..PLACES).find(|place| all.iter().all(|taken| taken.place != *place))?)?;
+        let endpoint = make((ADDRESSES_MAX..SLOTS).find(|place| all.iter().all(|taken| taken.place != *place))?)?;
         *all = all.iter().chain([&endpoint]).cloned().collect();
         Some(endpoint)
     }
@@ -373,7 +373,7 @@ impl Pool {
     /// Whether a healthy address is left that this call has not tried.
     pub(super) fn has_another(&self, tried: Tried) -> bool {
         let now = self.clock.monotonic_micros();
-        self.all().iter().any(|endpoint| !tried.has(endpoint) && endpoint.health(now) <= Health::Unheard)
+        self.all().iter().any(|endpoint| !tried.has(endpoint) && endpoint.health(now) <= Health::Unchecked)
     }
 
     /// All addresses as text.
@@ -547,7 +547,7 @@ mod tests {
         assert_eq!(endpoints(&pool)[0].health(0), Health::Ejected);
     }
 
-    fn places_of_listeners(pool: &Pool) -> Vec<usize> {
+    fn slots_of_listeners(pool: &Pool) -> Vec<usize> {
         let place = |listener| pool.pick(&mut Tried::default(), Some(&format!("listener-{listener}"))).place;
         (0..600).map(place).collect()
     }
@@ -555,20 +555,20 @@ mod tests {
     #[tokio::test]
     async fn listeners_spread_evenly_and_only_those_of_a_failed_node_move() {
         let (pool, _) = pool(6);
-        let before = places_of_listeners(&pool);
+        let before = slots_of_listeners(&pool);
         for place in 0..6 {
             let listeners = before.iter().filter(|chosen| **chosen == place).count();
             assert!((70..=130).contains(&listeners), "node {place} has {listeners} of 600 listeners");
         }
         let _busy: Vec<_> = (0..50).map(|_| endpoints(&pool)[2].begin(true)).collect();
-        assert_eq!(places_of_listeners(&pool), before, "load moves nobody");
+        assert_eq!(slots_of_listeners(&pool), before, "load moves nobody");
 
         endpoints(&pool)[2].mark_failed();
-        for (old, new) in before.iter().zip(places_of_listeners(&pool)) {
+        for (old, new) in before.iter().zip(slots_of_listeners(&pool)) {
             assert_eq!(*old != new, *old == 2, "from node {old} to node {new}");
         }
         endpoints(&pool)[2].mark_serving();
-        assert_eq!(places_of_listeners(&pool), before);
+        assert_eq!(slots_of_listeners(&pool), before);
     }
 
     #[tokio::test]

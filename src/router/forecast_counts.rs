@@ -18,7 +18,7 @@ use std::{
 
 use andante_base::{clock::NodeClock, surface_list::SLOTS, work::checkpoint};
 use andante_campaign::{
-    forecast::{Counts, PARTS, Request, request_weight},
+    forecast::{ForecastCounts, PARTS, Request, request_weight},
     proto::{CountedRows, CountedTraffic, SurfaceOutcomes},
 };
 use andante_cluster::env::{Blocking, Opaque};
@@ -61,8 +61,8 @@ const FATES: usize = Fate::Unused as usize + 1;
 pub struct Counters {
     /// It is 0 if the node does not count.
     rows_max: usize,
-    counts: Opaque<Mutex<Counts>>,
-    /// The requests since the last one that was counted, and the bits of [`Counts::thinning`].
+    counts: Opaque<Mutex<ForecastCounts>>,
+    /// The requests since the last one that was counted, and the bits of [`ForecastCounts::thinning`].
     requests: AtomicU64,
     thinning: AtomicU32,
     /// The fates since they were last added to the counts, by the slot of their surface.
@@ -102,9 +102,9 @@ impl Counters {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
                 let file = file.display();
                 tracing::warn!(%file, %error, "the counts for forecasts cannot be read, so this node starts them again");
-                Counts::new(rows_max)
+                ForecastCounts::new(rows_max)
             }
-            _ => Counts::new(rows_max),
+            _ => ForecastCounts::new(rows_max),
         };
         Arc::new(Self {
             rows_max,
@@ -142,7 +142,7 @@ impl Counters {
         }
     }
 
-    fn add(&self, counts: &mut Counts, request: &Request, weight: f32, requests: u64) {
+    fn add(&self, counts: &mut ForecastCounts, request: &Request, weight: f32, requests: u64) {
         counts.count(request, weight, requests);
         self.thinning.store(counts.thinning().to_bits(), Relaxed);
         self.is_changed.store(true, Relaxed);
@@ -202,7 +202,7 @@ impl Counters {
         Some(found)
     }
 
-    /// See [`Counts::fill`].
+    /// See [`ForecastCounts::fill`].
     pub fn fill(&self) -> f64 {
         self.counts.lock().fill()
     }
@@ -242,7 +242,7 @@ impl Counters {
 }
 
 /// Replaces the file. The counts are locked only for one block at a time.
-fn write(file: &Path, counts: &Mutex<Counts>) -> io::Result<()> {
+fn write(file: &Path, counts: &Mutex<ForecastCounts>) -> io::Result<()> {
     let new = file.with_extension("new");
     let written = File::create(&new).map(BufWriter::new).and_then(|mut out| {
         for number in 0..=PARTS {
@@ -259,7 +259,7 @@ fn write(file: &Path, counts: &Mutex<Counts>) -> io::Result<()> {
     written.and_then(|()| fs::rename(&new, file)).inspect_err(|_| drop(fs::remove_file(&new)))
 }
 
-fn read(file: &Path, rows_max: usize, now_ms: u64) -> io::Result<Counts> {
+fn read(file: &Path, rows_max: usize, now_ms: u64) -> io::Result<ForecastCounts> {
     let mut file = BufReader::new(File::open(file)?);
     let damaged =
         || io::Error::new(io::ErrorKind::InvalidData, "the file is damaged, or another version has written it");
@@ -275,7 +275,7 @@ fn read(file: &Path, rows_max: usize, now_ms: u64) -> io::Result<Counts> {
         if is_whole { Ok(block) } else { Err(damaged()) }
     };
     let traffic = CountedTraffic::decode(block(0)?.as_slice()).map_err(|_| damaged())?;
-    let mut counts = Counts::restore(traffic, rows_max, now_ms).ok_or_else(damaged)?;
+    let mut counts = ForecastCounts::restore(traffic, rows_max, now_ms).ok_or_else(damaged)?;
     for number in 1..=PARTS {
         counts.restore_rows(&block(number)?);
     }
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn a_file_is_read_only_if_it_is_whole_and_it_never_has_a_listener() {
         let listener = 0x0123_4567_89ab_cdef_u64;
-        let mut counts = Counts::new(1_000);
+        let mut counts = ForecastCounts::new(1_000);
         let request = Request {
             now_ms: 1_000,
             seed: 1,

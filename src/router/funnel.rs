@@ -8,7 +8,7 @@ mod cause;
 use std::collections::{BTreeMap, VecDeque};
 
 use andante_base::{
-    funnel::{Counts, LATEST_MS, STEPS, Step, UNKNOWN_SURFACE, WINDOW_MS},
+    funnel::{LATEST_MS, STEPS, Step, StepCounts, UNKNOWN_SURFACE, WINDOW_MS},
     records::{SurfaceFunnel, SurfaceList},
 };
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ enum Key {
 struct Tally {
     /// It is empty for a surface that has a number.
     name: String,
-    counts: Counts,
+    counts: StepCounts,
     causes: [Vec<Cause>; STEPS],
 }
 
@@ -55,7 +55,7 @@ struct Tally {
 #[derive(Default)]
 struct Recent {
     /// The counts of each part that has any, with the part's number. The oldest is first.
-    parts: VecDeque<(u64, Counts)>,
+    parts: VecDeque<(u64, StepCounts)>,
     causes: [VecDeque<Cause>; STEPS],
 }
 
@@ -68,12 +68,12 @@ pub struct Funnels {
 
 impl Funnels {
     /// Counts a call that has lost nothing.
-    pub fn count(&self, surface: Surface<'_>, counts: Counts) {
+    pub fn count(&self, surface: Surface<'_>, counts: StepCounts) {
         self.with_tally(surface, |tally| tally.counts += counts);
     }
 
     /// Counts a call that has not reached the step `missed`. `cause` is called only if the call is sampled.
-    pub fn count_loss(&self, surface: Surface<'_>, counts: Counts, missed: Step, cause: impl FnOnce() -> Cause) {
+    pub fn count_loss(&self, surface: Surface<'_>, counts: StepCounts, missed: Step, cause: impl FnOnce() -> Cause) {
         let is_sampled = self.with_tally(surface, |tally| {
             tally.counts += counts;
             tally.causes[missed as usize].len() < CAUSES_KEPT
@@ -133,7 +133,7 @@ impl Recent {
 
     fn to_record(&self, name: &str, part: u64) -> SurfaceFunnel {
         let sum_of_last = |length_ms: u64| {
-            let mut sum = Counts::default();
+            let mut sum = StepCounts::default();
             for (_, counts) in self.parts.iter().filter(|(number, _)| part - number < length_ms / PART_MS) {
                 sum += *counts;
             }
@@ -164,10 +164,10 @@ mod tests {
     fn requests_and_reports_meet_under_their_surfaces_name_and_leave_with_the_window() {
         let names = SurfaceList { names: vec!["radio".into()], ..SurfaceList::default() };
         let funnels = Funnels::default();
-        funnels.count(named("radio"), Counts::of([(Step::Requests, 1)]));
+        funnels.count(named("radio"), StepCounts::of([(Step::Requests, 1)]));
         funnels.sample(&names, 0);
         for length_ms in [5, 187, 200] {
-            let reported = Counts::of([(Step::Reports, 1)]);
+            let reported = StepCounts::of([(Step::Reports, 1)]);
             funnels.count_loss(Surface::Numbered(1), reported, Step::Billed, || Cause::ShortPlay(length_ms));
         }
         let [radio] = &funnels.sample(&names, LATEST_MS)[..] else { panic!("there is not exactly one surface") };
@@ -182,10 +182,15 @@ mod tests {
         let funnels = Funnels::default();
         let mut causes = 0;
         for number in 0..10_000 {
-            funnels.count_loss(named(&format!("s{number}")), Counts::of([(Step::Requests, 1)]), Step::Valid, || {
-                causes += 1;
-                Cause::Relevance(-1.0)
-            });
+            funnels.count_loss(
+                named(&format!("s{number}")),
+                StepCounts::of([(Step::Requests, 1)]),
+                Step::Valid,
+                || {
+                    causes += 1;
+                    Cause::Relevance(-1.0)
+                },
+            );
         }
         let sampled = funnels.sample(&SurfaceList::default(), 0);
         assert!(sampled.len() <= SURFACES_MAX + 1 && causes < 200, "{} surfaces, {causes} causes", sampled.len());

@@ -36,7 +36,7 @@ pub(crate) use self::{
     catalog::{CatalogRef, TrackEntries},
     shards::{Route, ShardSet, Shards},
 };
-use self::{clocks::Witnesses, watch::Watchers, watching::Watching};
+use self::{clocks::ClockReadings, watch::Watchers, watching::Watching};
 use crate::peer::{
     Links,
     v1::{SilentShard, Stamps},
@@ -61,7 +61,7 @@ pub struct Topology {
     /// This node's watches at other nodes.
     pub(crate) watching: Watching,
     watchers: Watchers,
-    witnesses: Witnesses,
+    clock_readings: ClockReadings,
     /// Whether the catalog has been in sync with every shard.
     ready: tokio::sync::watch::Sender<bool>,
 }
@@ -88,8 +88,8 @@ impl Topology {
         let shards = Shards::new(shards);
         let ready = tokio::sync::watch::Sender::new(false);
         let watchers = Watchers::default();
-        let witnesses = Witnesses::default();
-        Arc::new(Self { me, host, shards, catalog, links, clock, metrics, watching, watchers, witnesses, ready })
+        let clock_readings = ClockReadings::default();
+        Arc::new(Self { me, host, shards, catalog, links, clock, metrics, watching, watchers, clock_readings, ready })
     }
 
     /// The latest stamps of a shard that this node watches at another node. They are `None` while it watches none.

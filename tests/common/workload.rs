@@ -7,7 +7,7 @@ use std::{
 
 use andante_api::v1;
 use andante_client::{CallError, Client, ClientConfig};
-use andante_testkit::cluster::{Cluster, PATIENCE, until};
+use andante_testkit::cluster::{Cluster, WAIT_MAX, until};
 pub(crate) use andante_tools::verify::workload::{CAMPAIGNS, name, place, request, spec};
 use andante_tools::verify::{
     Findings, MeteredClient, Timeouts,
@@ -151,7 +151,7 @@ impl Workload {
     pub(crate) fn stop_and_audit(&self) -> Result<(Findings, u64), CallError> {
         self.runtime.block_on(async {
             self.load.stop().await;
-            let timeouts = Timeouts { call: PATIENCE, outage: PATIENCE };
+            let timeouts = Timeouts { call: WAIT_MAX, outage: WAIT_MAX };
             let mut auditor = MeteredClient::new(ClientConfig::new(&self.addresses), timeouts).expect("a client");
             self.load.audit(&mut auditor).await
         })

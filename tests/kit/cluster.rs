@@ -16,7 +16,7 @@ use andante_api::v1::{
 use serde_json::Value;
 use tonic::transport::Channel;
 
-pub use crate::until::{PATIENCE, until};
+pub use crate::until::{WAIT_MAX, until};
 use crate::{
     inject::{show, signal},
     machine::Permit,

@@ -14,7 +14,7 @@ const UNPROMOTED_PER_TRACK: usize = 5;
 /// Any boost of a thousandth moves a track with this relevance into the slate.
 const RELEVANCE: f64 = 0.999;
 /// The longest wait for a placement.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 thread_local! {
     /// Each test has its own thread, so its listeners do not depend on the other tests.
@@ -89,11 +89,11 @@ pub async fn place(node: &Node, request: &BuildSlateRequest) -> Placement {
             wait_a_moment().await;
         }
     };
-    timeout(PATIENCE, placed).await.expect("a placement")
+    timeout(WAIT_MAX, placed).await.expect("a placement")
 }
 
 /// Removes the limit on listener cost, for a test whose few slates would cost far more than it allows.
 pub async fn remove_cost_limit(node: &Node) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_MAX;
     node.change_cluster_settings(|settings| settings.listener_cost_limit = 0.0, None, deadline).await.expect("changes");
 }

@@ -29,7 +29,7 @@ use super::{
 /// Nodes.
 pub const NODES: usize = 3;
 /// Longest wait for anything.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The pause between two checks of a condition is a quarter of the time waited so far, within these bounds. Some checks,
 /// such as reading all metrics, cost far more than the idle nodes.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -189,12 +189,12 @@ impl Trio {
 
     /// Serves a node's API on a free port.
     pub async fn serve(&self, i: Position) -> ServedApi {
-        self.serve_as(i, ServeConfig::plain(16, PATIENCE)).await
+        self.serve_as(i, ServeConfig::plain(16, WAIT_MAX)).await
     }
 
     /// The same for an API that needs access tokens.
     pub async fn serve_with_auth(&self, i: Position) -> ServedApi {
-        self.serve_as(i, ServeConfig { auth: true, ..ServeConfig::plain(16, PATIENCE) }).await
+        self.serve_as(i, ServeConfig { auth: true, ..ServeConfig::plain(16, WAIT_MAX) }).await
     }
 
     async fn serve_as(&self, i: Position, config: ServeConfig) -> ServedApi {
@@ -243,7 +243,7 @@ impl Trio {
                 tokio::time::sleep((begun.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, waited).await.unwrap_or_else(|_| panic!("waited {PATIENCE:?} until {what}"));
+        tokio::time::timeout(WAIT_MAX, waited).await.unwrap_or_else(|_| panic!("waited {WAIT_MAX:?} until {what}"));
     }
 
     /// The leader of a campaign's shard, according to the leader itself.

@@ -22,7 +22,7 @@ fn deadline() -> Instant {
 
 /// Opts in the tracks of one artist, each of which is a letter. Returns the name of their campaign.
 async fn opt_in(node: &Node, tracks: &str) -> String {
-    let carrier = proto::Spec {
+    let opt_in_part = proto::Spec {
         tracks: tracks.chars().map(String::from).collect(),
         end_ms: TIME_MAX_MS,
         budget_micros: MICROS_MAX,
@@ -31,7 +31,7 @@ async fn opt_in(node: &Node, tracks: &str) -> String {
         opt_in: Some(proto::OptIn { artist: tracks.into(), ..Default::default() }),
         ..campaign::spec(tracks)
     };
-    node.campaigns().create(tracks, carrier, deadline()).await.expect("creates");
+    node.campaigns().create(tracks, opt_in_part, deadline()).await.expect("creates");
     tracks.into()
 }
 

@@ -8,7 +8,7 @@ use andante_api::v1::{self, ReportDimension as By, ReportRowKind};
 use andante_base::access::OPERATOR_TOKEN_FILE;
 use andante_campaign::{
     backup::LedgersDigest,
-    book::{Book, EntryForm, carriers::owner_key},
+    book::{Book, EntryForm, opt_in_parts::owner_key},
     limits::MICROS_MAX,
     proto::{self, command::Kind},
     token::{TRACK_MASK, campaign_key, track_key},
@@ -161,8 +161,8 @@ fn tracks_of(artist: usize) -> Vec<String> {
     (0..3 + usize::from(artist.is_multiple_of(3))).map(|track| format!("track-{artist}-{track}")).collect()
 }
 
-/// The backup entry of a carrier whose tracks were each streamed once. The listeners begin at the artist's number.
-fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
+/// The backup entry of an opt-in part whose tracks were each streamed once. The listeners begin at the artist's number.
+fn opt_in_part(artist: usize, now_ms: u64) -> Vec<u8> {
     let name = format!("carrier-{artist}");
     let tracks = tracks_of(artist);
     let mut book = Book::new();
@@ -177,7 +177,7 @@ fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
         ..campaign::spec(&name)
     };
     let fence = Some(proto::OptInFence { owner: owner_key("label"), stamp: 1 });
-    let carriers = vec![proto::Update { spec: Some(spec), ..Default::default() }];
+    let opt_in_parts = vec![proto::Update { spec: Some(spec), ..Default::default() }];
     let campaign = campaign_key(&name);
     let n = tracks.len() as u32;
     let holder = Some(proto::Holder::default());
@@ -196,7 +196,7 @@ fn carrier(artist: usize, now_ms: u64) -> Vec<u8> {
     };
     let outcomes = (0..).zip(&tracks).map(stream).collect();
     for kind in [
-        Kind::SetCarriers(proto::SetCarriers { fence, carriers, author: None, now_ms }),
+        Kind::SetOptInParts(proto::SetOptInParts { fence, opt_in_parts, author: None, now_ms }),
         Kind::Tick(proto::Tick { now_ms, grants: vec![grant], ..Default::default() }),
         Kind::Settle(proto::Settle { outcomes, now_ms, archives: true, by_period: true, ..Default::default() }),
     ] {
@@ -226,7 +226,7 @@ async fn a_restored_opt_in_is_one_row_and_each_of_its_artists_has_an_audience() 
     client.begin_restore(&begin).await.expect("begins");
     let mut digest = LedgersDigest::default();
     for numbers in numbers.chunks(300) {
-        let campaigns: Vec<Vec<u8>> = numbers.iter().map(|artist| carrier(*artist, now_ms)).collect();
+        let campaigns: Vec<Vec<u8>> = numbers.iter().map(|artist| opt_in_part(*artist, now_ms)).collect();
         digest = digest + campaigns.iter().map(|entry| LedgersDigest::of(entry)).sum();
         let batch = v1::RestoreCampaignsRequest { backup_id: backup_id.clone(), campaigns, final_ledgers: Vec::new() };
         client.restore_campaigns(&batch).await.expect("restores");
@@ -234,7 +234,7 @@ async fn a_restored_opt_in_is_one_row_and_each_of_its_artists_has_an_audience() 
     let finish = v1::FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().into() };
     client.finish_restore(&finish).await.expect("finishes");
     client.resume_cluster().await.expect("resumes");
-    // The register gives the carriers 1 and 2 the same artist, and takes one track away from the artist 3.
+    // The register gives the opt-in parts 1 and 2 the same artist, and takes one track away from the artist 3.
     let renamed = [tracks_of(1), tracks_of(2), vec!["track-3-0".into()]].concat();
     let artist = |id: &str| Some(if id == "track-3-0" { "Guest" } else { "Duo" }.to_owned());
     let track = |id: String| v1::TrackUpdate { artist: artist(&id), track_id: id, ..Default::default() };

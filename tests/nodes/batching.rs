@@ -7,7 +7,7 @@ use andante_cluster::ShardId;
 use andante_testkit::{
     campaign::spec,
     slates,
-    trio::{NODES, PATIENCE, Trio, slate_request, streamed},
+    trio::{NODES, Trio, WAIT_MAX, slate_request, streamed},
     wires::Position,
 };
 use futures::{FutureExt as _, future::join_all, poll};
@@ -70,7 +70,7 @@ async fn the_patient_outcomes_of_all_nodes_take_one_entry_in_each_period() {
     let mut reports = Vec::new();
     for (number, request) in requests.into_iter().enumerate() {
         let node = trio.node(number % NODES).clone();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         reports.push(tokio::spawn(async move { node.router().report(&request, deadline).await[0].status() }));
         write_another_entry(&trio, leader, number).await;
     }
@@ -95,7 +95,7 @@ async fn a_held_report_bills_once_although_its_leader_is_lost_and_a_stopping_nod
     let [one, other] = [1, 2].map(|ahead| (leader + ahead) % NODES);
     let request = patient(&trio.place(leader, CAMPAIGN).await.token);
     let node = trio.node(one).clone();
-    let mut report = node.router().report(&request, Instant::now() + PATIENCE).boxed();
+    let mut report = node.router().report(&request, Instant::now() + WAIT_MAX).boxed();
     assert!(poll!(&mut report).is_pending());
     trio.crash(leader).await;
     let result = report.await.remove(0);

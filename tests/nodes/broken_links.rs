@@ -43,7 +43,7 @@ async fn until_health(api: &ServedApi, wanted: ServingStatus) {
             }
         }
     };
-    tokio::time::timeout(andante_testkit::trio::PATIENCE, seen).await.expect("the health changes");
+    tokio::time::timeout(andante_testkit::trio::WAIT_MAX, seen).await.expect("the health changes");
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,7 +93,7 @@ async fn a_node_stops_serving_when_it_is_cut_off_but_not_when_the_others_are_dow
     trio.wires.isolate(0, [1, 2]);
     // The watch ends, so that a load balancer can give the next one to another node.
     for expected in [Some(ServingStatus::Serving), Some(ServingStatus::NotServing), None] {
-        let change = tokio::time::timeout(andante_testkit::trio::PATIENCE, changes.message()).await.expect("in time");
+        let change = tokio::time::timeout(andante_testkit::trio::WAIT_MAX, changes.message()).await.expect("in time");
         assert_eq!(change.expect("no error").map(|change| change.status()), expected);
     }
     assert_eq!(health(&api, "").await, ServingStatus::Serving, "the released probe keeps its meaning");

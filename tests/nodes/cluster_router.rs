@@ -20,7 +20,7 @@ use andante_server::node::Node;
 use andante_testkit::{
     campaign::spec,
     slates,
-    trio::{NODES, PATIENCE, Trio, request, slate_request, streamed},
+    trio::{NODES, Trio, WAIT_MAX, request, slate_request, streamed},
     wires::Position,
 };
 use andante_virtual_time::wait_a_moment;
@@ -274,7 +274,7 @@ async fn a_node_with_too_much_to_answer_costs_its_own_shards_only_and_is_named()
             wait_a_moment().await;
         }
     };
-    let placement = tokio::time::timeout(PATIENCE, served).await.expect("the others are served");
+    let placement = tokio::time::timeout(WAIT_MAX, served).await.expect("the others are served");
     assert!(!busy_shards.contains(&shard_of(&trio, &placement.campaign).0));
     drop(waiting);
     forget_leaders(trio.node(asked));
@@ -357,7 +357,7 @@ async fn a_score_that_takes_a_stale_route_is_complete_nevertheless() {
             wait_a_moment().await;
         }
     };
-    tokio::time::timeout(PATIENCE, told).await.expect("the old leader knows the new one");
+    tokio::time::timeout(WAIT_MAX, told).await.expect("the old leader knows the new one");
     let leadership = *trio.node(asked).host().leadership(shard).borrow();
     assert_eq!(leadership, Leadership::Follower { leader: Some(from_id) }, "the route is stale");
     let stale_routes = |trio: &Trio| {
@@ -416,7 +416,7 @@ async fn a_catalog_that_can_not_follow_its_shards_shows_in_the_status_until_it_c
     let id = trio.node(fourth).info().node_id;
     let becomes = |health: ClusterHealth, verdict: &'static str, behind: fn(u32) -> bool| {
         let asked = trio.node(0).clone();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         async move {
             loop {
                 let status: GetClusterStatusResponse = asked.cluster_status(deadline).await;

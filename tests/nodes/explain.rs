@@ -9,7 +9,7 @@ use andante_base::settings::Settings;
 use andante_testkit::{
     served::{spec, why},
     slates,
-    trio::{NODES, PATIENCE, Trio, request},
+    trio::{NODES, Trio, WAIT_MAX, request},
 };
 use tonic::Code;
 
@@ -121,7 +121,7 @@ async fn each_reason_for_poor_delivery_is_named_first() {
         let wrong = cases.iter().zip(&all).find(|((_, expected), reply)| reply.blocked_by() != *expected);
         let Some(((case, _), reply)) = wrong else { break all };
         let named: Vec<_> = all.iter().map(v1::ExplainCampaignResponse::blocked_by).collect();
-        assert!(began.elapsed() < 3 * PATIENCE, "{named:?}, of which {} is wrong: {reply:#?}", case.spec.name);
+        assert!(began.elapsed() < 3 * WAIT_MAX, "{named:?}, of which {} is wrong: {reply:#?}", case.spec.name);
     };
     for ((case, expected), reply) in cases.iter().zip(&explained) {
         let first = reply.checks.iter().find(|check| check.result() != CheckResult::Passes).expect("one blocks");

@@ -13,7 +13,7 @@ use andante_campaign::{
 use andante_testkit::{
     campaign::spec,
     slates,
-    trio::{NODES, PATIENCE, Trio, not_used, request, slate_request, streamed},
+    trio::{NODES, Trio, WAIT_MAX, not_used, request, slate_request, streamed},
     wires::Position,
 };
 use andante_virtual_time::wait_a_moment;
@@ -81,7 +81,7 @@ async fn until_it_holds_some(trio: &Trio, node: Position) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, holds).await.expect("it gets an allowance");
+    timeout(WAIT_MAX, holds).await.expect("it gets an allowance");
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,7 +229,7 @@ async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, hear_of_it).await.expect("every node hears of the listener");
+    timeout(WAIT_MAX, hear_of_it).await.expect("every node hears of the listener");
     for node in 0..NODES {
         assert!(place(&trio, node).await.is_none());
     }
@@ -241,7 +241,7 @@ async fn a_frequency_cap_holds_across_nodes_that_hand_out_by_themselves() {
             wait_a_moment().await;
         }
     };
-    timeout(PATIENCE, placed).await.expect("one more placement");
+    timeout(WAIT_MAX, placed).await.expect("one more placement");
 }
 
 #[tokio::test(start_paused = true)]
@@ -342,7 +342,7 @@ async fn what_a_lost_node_held_is_shown_as_stranded_and_comes_back_in_time() {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, returns).await.expect("the money comes back");
+    timeout(WAIT_MAX, returns).await.expect("the money comes back");
     assert!(100 * shown_micros >= 95 * u128::from(lost_micros), "{shown_micros} of {lost_micros}");
     let book = shard.book();
     for allowance in lost {

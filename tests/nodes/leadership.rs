@@ -55,7 +55,7 @@ async fn until_equal(trio: &Trio) {
             wait_a_moment().await;
         }
     };
-    tokio::time::timeout(andante_testkit::trio::PATIENCE, equal).await.expect("equal digests");
+    tokio::time::timeout(andante_testkit::trio::WAIT_MAX, equal).await.expect("equal digests");
 }
 
 /// Waits until only these tokens are reserved for the campaign.

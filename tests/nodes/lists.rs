@@ -7,7 +7,7 @@ use andante_api::v1::{
 use andante_management::ListQuery;
 use andante_testkit::{
     served::{Served, fields, spec},
-    trio::{NODES, PATIENCE, Trio, streamed},
+    trio::{NODES, Trio, WAIT_MAX, streamed},
 };
 use tokio::time::{Duration, Instant};
 use tonic::transport::Channel;
@@ -114,7 +114,7 @@ async fn campaigns_are_searched_filtered_and_ranked_across_shards_and_pages() {
     let troubled = ListCampaignsRequest { needs_attention: true, ..Default::default() };
     // Each leader counts its own campaigns, so the sum over all nodes has each of them once.
     while ["blocked", "behind"].map(|kind| counted(&trio, kind)) != [1, 6] {
-        assert!(began.elapsed() < PATIENCE, "the metric has not caught up");
+        assert!(began.elapsed() < WAIT_MAX, "the metric has not caught up");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let (names, last) = list(client, troubled).await;

@@ -19,7 +19,7 @@ use andante_testkit::{
     campaign::spec,
     findings::ROUND,
     slates,
-    trio::{NODES, PATIENCE, ServedApi, Trio, slate_request},
+    trio::{NODES, ServedApi, Trio, WAIT_MAX, slate_request},
     wires::Position,
 };
 use andante_virtual_time::{SeededRng, caller_env, wait_a_moment};
@@ -100,7 +100,7 @@ async fn a_pause_reaches_a_node_without_the_replica_long_before_its_next_call() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_bars_a_track_within_a_second_although_it_has_no_replica_of_the_tracks_shard() {
+async fn a_leader_restrictions_a_track_within_a_second_although_it_has_no_replica_of_the_tracks_shard() {
     let mut trio = Trio::with(SHARDS, Settings::default()).await;
     for _ in 0..NODES {
         trio.add().await;
@@ -134,7 +134,7 @@ async fn a_leader_bars_a_track_within_a_second_although_it_has_no_replica_of_the
     put(false).await;
     let changed = Instant::now();
     let shard = leader.shard(leader.host().shard_of(campaign_key("a"))).expect("all shards are there");
-    trio.until("the track is barred", |_| shard.book().campaigns_with_bars().next().is_some()).await;
+    trio.until("the track is barred", |_| shard.book().campaigns_with_restrictions().next().is_some()).await;
     assert!(changed.elapsed() < Duration::from_secs(1), "{:?}", changed.elapsed());
 }
 
@@ -159,7 +159,7 @@ async fn a_starting_node_refuses_an_unknown_access_token_only_after_it_has_caugh
             wait_a_moment().await;
         }
     };
-    timeout(PATIENCE, refused).await.expect("the node catches up");
+    timeout(WAIT_MAX, refused).await.expect("the node catches up");
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,7 +179,7 @@ async fn a_starting_node_that_missed_a_revocation_only_shows_the_status_to_an_op
             wait_a_moment().await;
         }
     };
-    timeout(PATIENCE, revoke).await.expect("two nodes are a majority");
+    timeout(WAIT_MAX, revoke).await.expect("two nodes are a majority");
     trio.crash(1).await;
     trio.crash(2).await;
 
@@ -210,7 +210,7 @@ async fn a_starting_node_that_missed_a_revocation_only_shows_the_status_to_an_op
             }
         }
     };
-    assert_eq!(timeout(PATIENCE, first_answer).await.expect("the node catches up"), Code::Unauthenticated);
+    assert_eq!(timeout(WAIT_MAX, first_answer).await.expect("the node catches up"), Code::Unauthenticated);
     assert_eq!(info(operator).await, Code::Ok);
 }
 

@@ -93,7 +93,7 @@ async fn whole_again(cut: Cut, settled: &[Placement]) {
             wait_a_moment().await;
         }
     };
-    tokio::time::timeout(andante_testkit::trio::PATIENCE, equal).await.expect("equal digests");
+    tokio::time::timeout(andante_testkit::trio::WAIT_MAX, equal).await.expect("equal digests");
     let view: CampaignView =
         trio.node(0).campaigns().campaign(CAMPAIGN, trio.deadline()).await.expect("answers").expect("is there");
     let campaign = &view.campaign;

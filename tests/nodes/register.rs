@@ -1,4 +1,4 @@
-//! The track register and its bars in a cluster.
+//! The track register and its restrictions in a cluster.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,7 +24,7 @@ async fn put(client: &Client, tracks: Vec<TrackUpdate>) {
 async fn until_barred(trio: &Trio, name: &str, reasons: &[&str]) {
     let has_them = |trio: &Trio| {
         let mut views = trio.running().into_iter().filter_map(|i| trio.node(i).campaigns().campaign_here(name));
-        views.all(|view| view.campaign.bars.iter().map(|bar| bar.why()).eq(reasons.iter().copied()))
+        views.all(|view| view.campaign.restrictions.iter().map(|bar| bar.why()).eq(reasons.iter().copied()))
     };
     trio.until(&format!("{name} has the bars {reasons:?}"), has_them).await;
 }

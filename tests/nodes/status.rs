@@ -15,7 +15,7 @@ use andante_testkit::{
     campaign,
     served::Served,
     slates,
-    trio::{PATIENCE, Trio, streamed},
+    trio::{Trio, WAIT_MAX, streamed},
 };
 use andante_virtual_time::wait_a_moment;
 use prost::Message as _;
@@ -110,7 +110,7 @@ async fn a_replica_whose_book_differs_is_named_and_counted_for_the_alert_and_doe
             wait_a_moment().await;
         }
     };
-    tokio::time::timeout(PATIENCE, named).await.expect("the status names the node");
+    tokio::time::timeout(WAIT_MAX, named).await.expect("the status names the node");
 
     let is_known = |trio: &Trio| trio.node(2).host().unfit() == Some(Unfit::OtherData);
     trio.until("the node knows it", is_known).await;

@@ -475,7 +475,7 @@ async fn place_with(trio: &Trio, i: usize, key: u8) -> v1::Placement {
             wait_a_moment().await;
         }
     };
-    tokio::time::timeout(trio::PATIENCE, placed).await.expect("the key mints")
+    tokio::time::timeout(trio::WAIT_MAX, placed).await.expect("the key mints")
 }
 
 #[tokio::test(start_paused = true)]
@@ -497,7 +497,7 @@ async fn a_rotation_reaches_every_node_also_one_that_was_away_and_loses_no_token
                 }
             }
         };
-        tokio::time::timeout(trio::PATIENCE, answered).await.expect("the shard answers")
+        tokio::time::timeout(trio::WAIT_MAX, answered).await.expect("the shard answers")
     };
     let present = 0;
     let away = NODES - 1;

@@ -306,7 +306,7 @@ fn check_closed_month(cluster: &Cluster, month: &str) {
 }
 
 /// The track `w-1` was blocked before the pause, and `w-2` was withdrawn during it.
-fn check_paused_opt_in(cluster: &Cluster, carrier: &str, closed_month: &str) {
+fn check_paused_opt_in(cluster: &Cluster, opt_in_part: &str, closed_month: &str) {
     let export = cluster.json(0, &["opt-in", "export", &format!("{closed_month}-01..2099-12-31"), "--owner", "west"]);
     contains(&export["records"], &json!([{"track_id": "w-1"}, {"track_id": "w-2"}]), "the export");
     let until_ms = |record: usize| export["records"][record]["until_ms"].as_u64().expect("a number");
@@ -314,7 +314,7 @@ fn check_paused_opt_in(cluster: &Cluster, carrier: &str, closed_month: &str) {
 
     check(cluster, "opt-in add --track w-2 --owner west --yes", &json!({"after": {"stopped_tracks": 2}}));
     let paused = json!({"campaign": {"state": "PAUSED", "spec": {"track_ids": ["w-1", "w-2"]}}});
-    check(cluster, &format!("campaign get {carrier}"), &paused);
+    check(cluster, &format!("campaign get {opt_in_part}"), &paused);
 }
 
 /// Before level 9, held-out listeners could reach a cap sooner than the others. The counts show only without the cap.

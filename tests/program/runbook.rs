@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::common::slate;
 use crate::pages::PAGES;
 use andante_testkit::{
-    cluster::{Cluster, Member, PATIENCE, Setup, until},
+    cluster::{Cluster, Member, Setup, WAIT_MAX, until},
     ports::Ports,
 };
 
@@ -225,7 +225,7 @@ fn until_status(cluster: &Cluster, what: &str, is_so: impl Fn(&Value) -> bool) -
     let mut watching = shell.stdout(Stdio::piped()).spawn().expect("a shell");
     let mut said = BufReader::new(watching.stdout.take().expect("is piped")).lines().map_while(Result::ok);
     let seen = said.find_map(|line| {
-        assert!(started.elapsed() < PATIENCE, "waited {PATIENCE:?} for {what:?}; last: {line}");
+        assert!(started.elapsed() < WAIT_MAX, "waited {WAIT_MAX:?} for {what:?}; last: {line}");
         serde_json::from_str::<Value>(&line).ok().filter(&is_so)
     });
     watching.kill().and_then(|()| watching.wait()).expect("it ends");

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixDatagram;
 use andante_api::v1::{
     BuildSlateRequest, BuildSlateResponse, GetServerInfoRequest, server_service_client::ServerServiceClient,
 };
-use andante_testkit::cluster::{Cluster, PATIENCE, Setup, until};
+use andante_testkit::cluster::{Cluster, Setup, WAIT_MAX, until};
 use futures::{StreamExt as _, stream};
 use tokio::{runtime::Runtime, sync::oneshot};
 use tonic::{Request, client::Grpc, transport::Channel};
@@ -18,7 +18,7 @@ fn systemd_is_told_when_a_node_is_ready_and_when_it_stops_and_its_hangup_changes
     let mut cluster = Cluster::stopped(Setup::new(ANDANTE, 1, 2));
     let path = cluster.dir().join("notify");
     let systemd = UnixDatagram::bind(&path).expect("a socket");
-    systemd.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    systemd.set_read_timeout(Some(WAIT_MAX)).expect("a timeout");
     let notification = || {
         let mut message = [0; 256];
         let length = systemd.recv(&mut message).expect("a message");
@@ -42,7 +42,7 @@ fn systemd_is_told_when_a_node_is_ready_and_when_it_stops_and_its_hangup_changes
 #[test]
 fn a_second_signal_ends_a_node_that_waits_for_an_open_request() {
     // The node would wait for the request longer than the test waits for the node.
-    let drain = format!("drain_ms={}", 2 * PATIENCE.as_millis());
+    let drain = format!("drain_ms={}", 2 * WAIT_MAX.as_millis());
     let mut cluster = Cluster::start(Setup::new(ANDANTE, 1, 2).with_args(&["--set", &drain]));
     let node = &mut cluster.members[0];
     let runtime = Runtime::new().expect("a runtime");

@@ -343,7 +343,7 @@ fn every_file_of_tests_is_a_module_of_its_binary() {
         let manifest = folder.ancestors().find_map(|above| fs::read_to_string(above.join("Cargo.toml")).ok()).unwrap();
         let mut files = Vec::new();
         sources(&folder, &mut files);
-        for file in files.iter().filter(|file| !file.ends_with("main.rs") && **file != folder.join("common.rs")) {
+        for file in files.iter().filter(|file| !file.ends_with("main.rs") && !file.ends_with("common/common.rs")) {
             let module = file.with_extension("");
             let name = module.file_name().unwrap().display();
             let parent = module.parent().unwrap();

@@ -17,7 +17,7 @@ use andante_api::v1::{
 use andante_client::Client;
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_testkit::{
-    cluster::{Cluster, PATIENCE, Setup, copy_dir, until},
+    cluster::{Cluster, Setup, WAIT_MAX, copy_dir, until},
     inject::show,
     optimised_program,
     skip::skip,
@@ -278,7 +278,7 @@ fn stop_beside_silent_clients(program: &Path) -> Duration {
     const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     // A node that waited for these clients to drain would take longer than the test waits for it.
     let limit = format!("max_connections={CONNECTIONS_MAX}");
-    let drain = format!("drain_ms={}", 2 * PATIENCE.as_millis());
+    let drain = format!("drain_ms={}", 2 * WAIT_MAX.as_millis());
     let mut cluster = Cluster::start(Setup::new(program, 1, 1).with_args(&["--set", &limit, "--set", &drain]));
     let grpc = cluster.members[0].grpc;
     let http = cluster.members[0].http;

@@ -20,7 +20,7 @@ use andante_client::{CallError, Client, Reported};
 use andante_cluster::env::Env;
 use andante_server::node::{Node, NodeConfig};
 use andante_testkit::{
-    cluster::{Cluster, PATIENCE, Setup, until},
+    cluster::{Cluster, Setup, WAIT_MAX, until},
     skip::or_skip,
 };
 use andante_tools::verify::MIN_STREAM_MS;
@@ -71,7 +71,7 @@ async fn a_single_node_raises_its_level_and_refuses_older_programs() {
     let new = start_single(dir.path(), FEATURE_LEVEL).await.expect("opens what level 1 left");
     let mut directory = new.host().directory();
     let raised = directory.wait_for(|now| now.cluster.as_ref().is_some_and(|c| c.feature_level == FEATURE_LEVEL));
-    drop(tokio::time::timeout(PATIENCE, raised).await.expect("is raised in time").expect("the host lives"));
+    drop(tokio::time::timeout(WAIT_MAX, raised).await.expect("is raised in time").expect("the host lives"));
     stop(new).await;
 
     for older in 1..FEATURE_LEVEL {

@@ -37,7 +37,7 @@ pub(super) fn of(plan: &Plan) -> Vec<Plan> {
     add(edited(plan, |plan| plan.upgrade = None));
     add(edited(plan, |plan| plan.load.recommended = false));
     add(edited(plan, |plan| plan.load.opt_ins = false));
-    add(edited(plan, |plan| plan.queue_places = 0));
+    add(edited(plan, |plan| plan.queue_capacity = 0));
     add(edited(plan, |plan| plan.load.operations = false));
     add(edited(plan, |plan| plan.load.forgets_nodes = false));
     add(edited(plan, |plan| plan.load.balances = false));
@@ -155,7 +155,7 @@ mod tests {
             latency_ms: (1, 10),
             sync_micros: (100, 1_000),
             blocking_micros: (100, 1_000),
-            queue_places: 0,
+            queue_capacity: 0,
             skews_ms: vec![0, 1, 2, 3, 4, 100, 101],
             load,
             faults_ms: 60_000,

@@ -31,13 +31,13 @@ impl Fault for BadDisk {
         world.desk.is_paged.store(true, Ordering::Relaxed);
         Some(Box::new(move |world| {
             match replicas(world, node) {
-                0 => world.witness.markers.hit("advice-emptied-node"),
+                0 => world.monitor.markers.hit("advice-emptied-node"),
                 left => {
                     let what = format!(
                         "the operator has followed all advice, but the slow disk of node-{} has {left} replicas",
                         node + 1
                     );
-                    world.witness.broken("advice", what, world.now_ms());
+                    world.monitor.broken("advice", what, world.now_ms());
                 }
             }
             world.desk.is_paged.store(false, Ordering::Relaxed);

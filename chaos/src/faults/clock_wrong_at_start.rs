@@ -35,11 +35,11 @@ impl Fault for ClockWrongAtStart {
             if let Some(name) = before.difference(&permanent_campaigns(world)).next() {
                 let what =
                     format!("{name} was purged during its flight, by a clock that jumped while the nodes were down");
-                world.witness.broken("purges", what, world.now_ms());
+                world.monitor.broken("purges", what, world.now_ms());
             }
-            world.witness.markers.hit("wrong-clocks-purged-nothing");
+            world.monitor.markers.hit("wrong-clocks-purged-nothing");
             if newest(world) > newest_before {
-                world.witness.markers.hit("joined-while-clocks-wrong");
+                world.monitor.markers.hit("joined-while-clocks-wrong");
             }
             restart_all(world, -by_ms);
             true

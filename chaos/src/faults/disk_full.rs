@@ -32,7 +32,7 @@ impl Fault for DiskFull {
             world.nodes[node].disks().set_full(false);
             let stopped = world.exits(node) > exits;
             if stopped {
-                world.witness.markers.hit("full-disk-stopped-node");
+                world.monitor.markers.hit("full-disk-stopped-node");
             }
             stopped
         }))

@@ -108,7 +108,7 @@ fn plan_stop(world: &mut World) -> Option<impl FnOnce(&mut World) + use<>> {
     });
     Some(move |world: &mut World| {
         if let Some(was_allowed) = check.judge(world) {
-            world.witness.markers.hit(if was_allowed { "slow-stop-allowed" } else { "slow-stop-refused" });
+            world.monitor.markers.hit(if was_allowed { "slow-stop-allowed" } else { "slow-stop-refused" });
         }
     })
 }

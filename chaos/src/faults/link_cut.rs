@@ -57,8 +57,8 @@ fn check_connected(world: &World, [one, other]: [usize; 2]) {
         let (Some(caller), Some(callee)) = (world.nodes[from].running(), world.nodes[to].running()) else { return };
         if caller.host().away(callee.info().node_id).is_some() {
             let what = format!("node-{} does not reach node-{}, although both reach a third node", from + 1, to + 1);
-            world.witness.broken("links", what, world.now_ms());
+            world.monitor.broken("links", what, world.now_ms());
         }
     }
-    world.witness.markers.hit("cut-link-detoured");
+    world.monitor.markers.hit("cut-link-detoured");
 }

@@ -51,11 +51,11 @@ impl Fault for MajorityLost {
             // The last answers of the lost nodes have arrived by now.
             if let Some(lost_ms) = world.majority_lost_ms() {
                 let retry_window_ms = world.plan.settings.retry_window_ms;
-                world.witness.ledger.lock().lose(Loss { complete_ms, lost_ms, retry_window_ms, is_older_level });
+                world.monitor.ledger.lock().lose(Loss { complete_ms, lost_ms, retry_window_ms, is_older_level });
             }
             (0..world.nodes.len()).for_each(|node| world.start(node));
             if has_led && world.is_majority_lost() {
-                world.witness.markers.hit("isolated-leader-recovered");
+                world.monitor.markers.hit("isolated-leader-recovered");
             }
             world.is_majority_lost()
         }))

@@ -45,7 +45,7 @@ impl Fault for NewAddresses {
         Some(Box::new(move |world| {
             stopped.iter().for_each(|node| world.start(*node));
             if hints == Hints::Previous && world.nodes.len() >= 3 {
-                world.witness.markers.hit("all-moved-with-one-hint-each");
+                world.monitor.markers.hit("all-moved-with-one-hint-each");
             }
             true
         }))

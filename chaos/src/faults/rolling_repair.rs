@@ -72,11 +72,11 @@ fn look(world: &World, obstacles: &mut Obstacles) {
 fn compare(world: &World, before: &Obstacles, after: &Obstacles) {
     for (node, obstacle) in after.iter().filter(|(node, _)| before.get(node) == Some(&None)) {
         match obstacle {
-            None => world.witness.markers.hit("stop-allowed-after-repair"),
+            None => world.monitor.markers.hit("stop-allowed-after-repair"),
             Some(why) => {
                 let who = node.map_or_else(|| "any node".to_owned(), |node| format!("node {node}"));
                 let what = format!("{who} was allowed to stop until a disk was repaired. Now {why}");
-                world.witness.broken("can-stop", what, world.now_ms());
+                world.monitor.broken("can-stop", what, world.now_ms());
             }
         }
     }

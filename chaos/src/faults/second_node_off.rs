@@ -36,9 +36,9 @@ impl Fault for SecondNodeOff {
             let shards = world.plan.shards as usize;
             if led < shards {
                 let what = format!("node-{} leads only {led} of {shards} shards without the second node", first + 1);
-                world.witness.broken("liveness", what, world.now_ms());
+                world.monitor.broken("liveness", what, world.now_ms());
             }
-            world.witness.markers.hit("standby-switched-off");
+            world.monitor.markers.hit("standby-switched-off");
             world.start(second);
             true
         }))

@@ -26,7 +26,7 @@ impl Fault for Shrinking {
         Some(Box::new(move |world| {
             let left = leaving.iter().filter(|node| world.nodes[**node].running().is_none()).count();
             if left == 2 {
-                world.witness.markers.hit("cluster-shrunk-to-one");
+                world.monitor.markers.hit("cluster-shrunk-to-one");
             }
             leaving.iter().for_each(|node| world.keep_away(*node, false));
             left > 0

@@ -25,7 +25,7 @@ impl Fault for SnapshotCrash {
             world.clear_snapshot_trap(node);
             let sprung = world.snapshot_crashes(node) > before;
             if sprung {
-                world.witness.markers.hit("crash-during-snapshot");
+                world.monitor.markers.hit("crash-during-snapshot");
                 world.start(node);
             }
             sprung

@@ -47,13 +47,13 @@ impl Fault for StopAfterCrash {
             let check = check.clone();
             world.later(after_ms, move |world| match obstacle(world, wanted) {
                 Some(None) => drop(check.stop(world, wanted, asked)),
-                Some(Some(_)) => world.witness.markers.hit("stop-refused-after-crash"),
+                Some(Some(_)) => world.monitor.markers.hit("stop-refused-after-crash"),
                 None => {}
             });
         }
         Some(Box::new(move |world| {
             if check.judge(world).is_some() {
-                world.witness.markers.hit("stop-allowed-after-crash");
+                world.monitor.markers.hit("stop-allowed-after-crash");
             }
             world.start(crashed);
             true

@@ -55,7 +55,7 @@ impl StopCheck {
             return false;
         }
         let obstacle = obstacle(world, node);
-        world.witness.line(world.now_ms(), &format!("`can-stop` has found {obstacle:?} for node-{}", node + 1));
+        world.monitor.line(world.now_ms(), &format!("`can-stop` has found {obstacle:?} for node-{}", node + 1));
         let mut waiting: BTreeMap<Group, Option<u64>> = [(None, None)].into();
         for (_, running) in world.running() {
             for shard in world.replicas_on(&running) {
@@ -79,12 +79,12 @@ impl StopCheck {
         if stop.was_allowed && !stop.was_available {
             let verdict = status.map(|status| status.verdict).unwrap_or_default();
             let what = format!("`can-stop` said yes, but the cluster was still unavailable {after}: {verdict}");
-            world.witness.broken("can-stop", what, world.now_ms());
+            world.monitor.broken("can-stop", what, world.now_ms());
         } else if !stop.waiting.is_empty() {
             let name =
                 |group: &Group| group.map_or_else(|| "the directory".to_owned(), |shard| format!("shard {shard}"));
             let groups: Vec<String> = stop.waiting.keys().map(name).collect();
-            world.witness.broken("progress", format!("{} had not written {after}", groups.join(", ")), world.now_ms());
+            world.monitor.broken("progress", format!("{} had not written {after}", groups.join(", ")), world.now_ms());
         }
         world.start(stop.node);
         Some(stop.was_allowed)

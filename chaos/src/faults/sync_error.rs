@@ -27,7 +27,7 @@ impl Fault for SyncError {
             // A node does not stop when it can't publish a snapshot.
             let stopped = world.exits(node) > exits;
             if stopped {
-                world.witness.markers.hit("sync-error-stopped-node");
+                world.monitor.markers.hit("sync-error-stopped-node");
             }
             stopped
         }))

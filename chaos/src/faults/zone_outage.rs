@@ -32,12 +32,12 @@ impl Fault for ZoneOutage {
             return None;
         }
         stopped.iter().for_each(|node| world.crash(*node));
-        let settles_before = world.witness.settles.load(Ordering::Relaxed);
+        let settles_before = world.monitor.settles.load(Ordering::Relaxed);
         Some(Box::new(move |world| {
             if must_serve {
                 match serves(world, settles_before) {
-                    Ok(()) => world.witness.markers.hit("zone-outage-survived"),
-                    Err(what) => world.witness.broken("zones", format!("without one zone, {what}"), world.now_ms()),
+                    Ok(()) => world.monitor.markers.hit("zone-outage-survived"),
+                    Err(what) => world.monitor.broken("zones", format!("without one zone, {what}"), world.now_ms()),
                 }
             }
             stopped.iter().for_each(|node| world.start(*node));
@@ -65,7 +65,7 @@ fn serves(world: &World, settles_before: u64) -> Result<(), String> {
     if !leaderships.any(|leadership| matches!(leadership, Leadership::Leader { .. })) {
         return Err("the directory has no leader".into());
     }
-    if world.witness.settles.load(Ordering::Relaxed) == settles_before {
+    if world.monitor.settles.load(Ordering::Relaxed) == settles_before {
         return Err("nothing was billed".into());
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use andante_campaign::{
     book::Book,
-    history::{Dimension, History, Spans},
+    history::{Dimension, Spans, SpendHistory},
 };
 use andante_cluster::ShardId;
 
@@ -14,7 +14,7 @@ const LAST_DAY_OF_2199: u32 = 84_005;
 /// Histories equal ledgers, also those of removed campaigns.
 pub(super) struct Histories;
 
-fn check(history: &History) -> Found {
+fn check(history: &SpendHistory) -> Found {
     let ledger = (history.campaign.settled_micros, history.campaign.counters.unwrap_or_default().billed);
     if let Some(opening) = &history.opening {
         return Err(format!(

@@ -20,7 +20,7 @@ use crate::{markers::Markers, world::World};
 /// Checks happen at this interval, because reading all directories takes time.
 const CHECK_EVERY_MS: u64 = 20;
 /// The other nodes hear within this time that a node is fit again.
-const HEARD_WITHIN_MS: u64 = 5_000;
+const KNOWN_WITHIN_MS: u64 = 5_000;
 
 /// The state of the oracle.
 pub(super) struct Operations {
@@ -132,7 +132,7 @@ impl Operations {
             self.states.insert(id, state);
             let node = operation.node_id;
             let result = &operation.result;
-            world.witness.line(world.now_ms(), &format!("operation {id}, {kind:?}, node {node}: {state:?} {result}"));
+            world.monitor.line(world.now_ms(), &format!("operation {id}, {kind:?}, node {node}: {state:?} {result}"));
             if (kind, state) == (OperationKind::Drain, OperationState::Done) {
                 self.markers.hit("node-drained");
             }
@@ -156,7 +156,7 @@ impl Operations {
             let is_untouched = here.target == step.to_ids
                 && directory.operation_on(ShardId(step.shard)).is_none_or(|(_, next)| !next.is_under_way());
             let hindered_ms = step.to_ids.first().and_then(|heir| self.hindered_ms.get(heir));
-            let was_hindered = hindered_ms.is_some_and(|at_ms| at_ms + HEARD_WITHIN_MS >= begun_ms);
+            let was_hindered = hindered_ms.is_some_and(|at_ms| at_ms + KNOWN_WITHIN_MS >= begun_ms);
             match step.state() {
                 StepState::Done if is_untouched && !here.settled() => {
                     return Err(format!(

@@ -1,4 +1,4 @@
-//! No month of an opt-in is missed or doubled. A selected track is in exactly one carrier in each month, any other track
+//! No month of an opt-in is missed or doubled. A selected track is in exactly one opt-in part in each month, any other track
 //! is in none, and every export says the same for every moment.
 //!
 //! The oracle keeps its own list of each track's changes. While a change is under way, either answer is right. An export reads
@@ -38,23 +38,23 @@ pub(super) struct OptIns {
     margin_ms: u64,
     /// By owner and track, oldest first. Only one client changes each track.
     decisions: BTreeMap<(String, String), Vec<Decision>>,
-    /// The settings of each carrier, with the time of its last change.
-    carriers: BTreeMap<u64, (Arc<Spec>, u64)>,
+    /// The settings of each opt-in part, with the time of its last change.
+    opt_in_parts: BTreeMap<u64, (Arc<Spec>, u64)>,
     exports: Vec<ExportOptInsResponse>,
 }
 
 impl OptIns {
     pub(super) fn new(plan: &Plan, markers: Arc<Markers>) -> Self {
         let margin_ms = plan.settings.skew_margin_ms;
-        Self { markers, margin_ms, decisions: BTreeMap::new(), carriers: BTreeMap::new(), exports: Vec::new() }
+        Self { markers, margin_ms, decisions: BTreeMap::new(), opt_in_parts: BTreeMap::new(), exports: Vec::new() }
     }
 
-    /// Checks that no track is in two carriers, in the first month, the second or the third.
+    /// Checks that no track is in two opt-in parts, in the first month, the second or the third.
     fn check_once(&self) -> Found {
         for month_ms in [MONTH_END_MS - 1, MONTH_END_MS, u64::MAX] {
             let mut homes = BTreeMap::new();
             for (spec, _) in
-                self.carriers.values().filter(|(_, at_ms)| *at_ms < MONTH_END_MS || month_ms >= MONTH_END_MS)
+                self.opt_in_parts.values().filter(|(_, at_ms)| *at_ms < MONTH_END_MS || month_ms >= MONTH_END_MS)
             {
                 let next = spec.next_month().filter(|next| next.from_ms <= month_ms);
                 for track in next.map_or(&spec.tracks, |next| &next.tracks) {
@@ -106,17 +106,19 @@ impl Oracle for OptIns {
         if !applied.is_first {
             return Ok(());
         }
-        if matches!(applied.command.kind, Some(Kind::SetCarriers(_))) && applied.reply.refusal() == Refusal::Fenced {
+        if matches!(applied.command.kind, Some(Kind::SetOptInParts(_))) && applied.reply.refusal() == Refusal::Fenced {
             self.markers.hit("opt-in-change-overtaken");
         }
         for effect in &applied.book.last_effects().events {
             let Effect::Changed { key, .. } = effect else { continue };
-            let Some(carrier) = applied.book.campaign(*key).filter(|one| one.spec.opt_in.is_some()) else { continue };
+            let Some(opt_in_part) = applied.book.campaign(*key).filter(|one| one.spec.opt_in.is_some()) else {
+                continue;
+            };
             if matches!(applied.command.kind, Some(Kind::CloseExpired(_))) {
                 let is_late = applied.book.shard_time_ms() > MONTH_END_MS + LATE_MS;
                 self.markers.hit(if is_late { "opt-in-renewed-late" } else { "opt-in-renewed" });
             }
-            self.carriers.insert(*key, (carrier.spec.clone(), carrier.updated_ms));
+            self.opt_in_parts.insert(*key, (opt_in_part.spec.clone(), opt_in_part.updated_ms));
             self.check_once()?;
         }
         Ok(())
@@ -155,7 +157,7 @@ impl Oracle for OptIns {
         for (id @ (owner, track), decisions) in &self.decisions {
             let promotes =
                 |spec: &&Arc<Spec>| spec.owner == *owner && spec.tracks.contains(track) && spec.end_ms > now_ms;
-            let count = self.carriers.values().map(|(spec, _)| spec).filter(promotes).count();
+            let count = self.opt_in_parts.values().map(|(spec, _)| spec).filter(promotes).count();
             check_count("in the end, the cluster", id, count, is_selected(decisions, now_ms))?;
             for export in &self.exports {
                 let own = export.records.iter().filter(|record| (&record.owner, &record.track_id) == (owner, track));

@@ -152,7 +152,7 @@ impl Oracle for Situations {
                 let node_id = node.info().node_id;
                 let before = self.leaders.insert(shard.id, node_id);
                 if before != Some(node_id) {
-                    world.witness.line(world.now_ms(), &format!("{} is led by node-{}", shard.id, position + 1));
+                    world.monitor.line(world.now_ms(), &format!("{} is led by node-{}", shard.id, position + 1));
                 }
                 let has_changed = before.is_some_and(|before| before != node_id);
                 if has_changed {

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, slice, sync::Arc};
 
 use andante_campaign::{
     book::{Book, Effect},
-    history::{Dimension, History},
+    history::{Dimension, SpendHistory},
     proto::OutcomeStatus,
     statement::Period,
 };
@@ -124,7 +124,7 @@ impl Oracle for Statements {
 }
 
 /// What a history has billed and credited to each owner.
-fn amounts_of(history: &History) -> Amounts {
+fn amounts_of(history: &SpendHistory) -> Amounts {
     let mut amounts = Amounts::new();
     for day in history.periods(Dimension::Day).filter(|day| day.tally.micros != 0 || day.tally.reversed != 0) {
         let (billed, credited) = amounts.entry(day.owner.to_owned()).or_default();

@@ -19,8 +19,8 @@ use self::{commands::Commands, player::Player};
 use super::{
     nodes::Nodes,
     operator::Operator,
-    patience::{PATIENCE, until},
     setup::{SHARDS, Setup},
+    wait::{WAIT_MAX, until},
 };
 use crate::{
     dice::Dice,
@@ -38,8 +38,8 @@ fn now_ms() -> u64 {
 }
 
 /// A client that waits for a slow machine.
-fn patient_client(operator: &Operator) -> anyhow::Result<Client> {
-    Ok(Client::production(ClientConfig { deadlines: Deadlines::each(PATIENCE), ..operator.config.clone() })?)
+fn waiting_client(operator: &Operator) -> anyhow::Result<Client> {
+    Ok(Client::production(ClientConfig { deadlines: Deadlines::each(WAIT_MAX), ..operator.config.clone() })?)
 }
 
 /// Plays the disaster, and returns a sentence about its result.
@@ -52,7 +52,7 @@ pub(super) async fn play(setup: &Setup, nodes: &mut Nodes<'_>, operator: &Operat
     operator.until_healthy().await?;
     // The balancer would undo the transfers of this run.
     until(async || operator.balance_towards(None).await).await?;
-    let client = patient_client(operator)?;
+    let client = waiting_client(operator)?;
     let commands = Commands::new(setup, &operator.config)?;
     campaigns::create(&client).await.context("the campaigns were not created")?;
     let mut service = commands.start_backup_service()?;
@@ -86,7 +86,7 @@ pub(super) async fn play(setup: &Setup, nodes: &mut Nodes<'_>, operator: &Operat
     }
 
     let operator = Operator::form(nodes, setup.layout).await.context("the new cluster did not form")?;
-    let client = patient_client(&operator)?;
+    let client = waiting_client(&operator)?;
     // The ranker now reaches an empty cluster, which must not take its queue.
     commands.store_credentials(&operator.config)?;
     commands.verify().await?;

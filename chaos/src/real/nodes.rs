@@ -11,9 +11,9 @@ use tokio::{process::Child, time::timeout};
 
 use super::{
     machine::{Machine, signal},
-    patience::PATIENCE,
     schedule::{Fault, Kind, zone_of},
     setup::{SHARDS, Setup},
+    wait::WAIT_MAX,
 };
 
 /// The exit code of a node that cannot go on, for example because its disk is completely full.
@@ -108,7 +108,7 @@ impl<'a> Nodes<'a> {
         let node = self.upgraded;
         self.signal(node, "TERM").await?;
         if let Some(mut process) = self.processes[node].take() {
-            let status = timeout(PATIENCE, process.wait()).await.context("it did not stop")??;
+            let status = timeout(WAIT_MAX, process.wait()).await.context("it did not stop")??;
             ensure!(status.success(), "it stopped with {status}");
         }
         self.upgraded += 1;

@@ -17,8 +17,8 @@ use tokio::time::sleep;
 
 use super::{
     nodes::Nodes,
-    patience::{until, within},
     schedule::Layout,
+    wait::{until, within},
 };
 use crate::dice::Dice;
 

@@ -24,7 +24,7 @@ const FAULTS_PER_DAY_MS: u64 = 45_000;
 impl Run {
     pub(super) fn let_accountant_work(&mut self) {
         let visits = self.world.plan.accounting.visits;
-        if visits == 0 || self.world.witness.violation().is_some() {
+        if visits == 0 || self.world.monitor.violation().is_some() {
             return;
         }
         self.oracles.begin_accounting();
@@ -60,7 +60,7 @@ impl Run {
         let plan = self.world.plan.clone();
         let Some(name) = dice.several(&plan.accounting.faults, 1).pop() else { return };
         let Some(fault) = faults::by_name(&name) else {
-            return self.world.witness.broken("plan", format!("there is no fault named {name}"), self.world.now_ms());
+            return self.world.monitor.broken("plan", format!("there is no fault named {name}"), self.world.now_ms());
         };
         if let Some(Shape { for_ms, on, amount }) = fault.draw(&plan, dice) {
             self.inject(&Injection { fault: name, at_ms: 0, for_ms: for_ms.min(FAULT_MS_MAX), on, amount });
@@ -69,7 +69,7 @@ impl Run {
 
     fn carry_out(&mut self, order: Order) {
         self.end_faults(u64::MAX);
-        self.world.witness.line(self.world.now_ms(), &format!("the accountant orders {order:?}"));
+        self.world.monitor.line(self.world.now_ms(), &format!("the accountant orders {order:?}"));
         match order {
             Order::AddNode => self.world.add_node(),
             Order::StopFirstNode => {
@@ -82,7 +82,7 @@ impl Run {
             }
             Order::FormNewCluster => {
                 self.world.lose_cluster();
-                self.oracles.begin_new_cluster(&self.world.plan, &self.world.witness);
+                self.oracles.begin_new_cluster(&self.world.plan, &self.world.monitor);
                 self.come_to_rest();
             }
         }

@@ -162,7 +162,7 @@ pub(super) fn is_spread_again(world: &World) -> bool {
         && directory.nodes.iter().all(|(id, info)| info.cordon.is_none() && node.host().away(*id).is_none());
     let is_spread = world.is_spread_over_zones();
     if can_heal && is_spread && world.plan.has(ZONE_OUTAGE) {
-        world.witness.markers.hit("zones-spread-again");
+        world.monitor.markers.hit("zones-spread-again");
     }
     is_spread || !can_heal
 }

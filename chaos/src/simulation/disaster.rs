@@ -85,7 +85,7 @@ impl Run {
     }
 
     pub(super) fn suffer(&mut self, disaster: Disaster) {
-        if self.world.witness.violation().is_some() {
+        if self.world.monitor.violation().is_some() {
             return;
         }
         let lost_ms = epoch_ms() + self.world.now_ms();
@@ -95,7 +95,7 @@ impl Run {
         self.world.enter(Stage::Disaster);
         self.world.lose_cluster();
         self.world.set_shards(disaster.shards);
-        self.oracles.outlive_cluster(&self.world.plan, &self.world.witness);
+        self.oracles.outlive_cluster(&self.world.plan, &self.world.monitor);
         if !self.advance(OFF_MS) {
             return;
         }
@@ -127,7 +127,7 @@ impl Run {
             (disaster.shards < self.world.plan.shards, "restored-into-fewer-shards"),
         ] {
             if has_happened {
-                self.world.witness.markers.hit(marker);
+                self.world.monitor.markers.hit(marker);
             }
         }
     }

@@ -130,7 +130,7 @@ impl Accountant<'_> {
         for theme in themes.skip(self.dice.below(3)).take(self.client.plan.accounting.visits as usize) {
             self.skip_months(theme == Theme::MonthEnd).await;
             self.audit().await?;
-            self.client.witness.line(self.client.true_ms(), &format!("the accountant's visit: {theme:?}"));
+            self.client.monitor.line(self.client.true_ms(), &format!("the accountant's visit: {theme:?}"));
             Box::pin(self.make_visit(theme)).await?;
         }
         self.skip_months(false).await;
@@ -199,7 +199,7 @@ impl Accountant<'_> {
 
     async fn skip(&self, ms: u64) {
         clock::skip(ms);
-        self.client.witness.line(self.client.true_ms(), &format!("time passes until {}", today()));
+        self.client.monitor.line(self.client.true_ms(), &format!("time passes until {}", today()));
         self.client.pause(500).await;
     }
 
@@ -214,8 +214,8 @@ impl Accountant<'_> {
                 Err(problem) => problem,
             };
             let now_ms = self.client.true_ms();
-            let is_learning = now_ms < self.client.witness.latest_start_ms.load(Ordering::Relaxed) + LEARNED_WITHIN_MS;
-            self.client.witness.line(now_ms, &format!("the accountant waits for the clock: {problem}"));
+            let is_learning = now_ms < self.client.monitor.latest_start_ms.load(Ordering::Relaxed) + LEARNED_WITHIN_MS;
+            self.client.monitor.line(now_ms, &format!("the accountant waits for the clock: {problem}"));
             self.client.pause(CONFIRMED_WITHIN_MS).await;
             if !is_learning && operator::clock_confirmations(self.client) == confirmations {
                 return Err(problem);

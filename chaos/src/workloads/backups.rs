@@ -23,11 +23,11 @@ pub(super) async fn back_up(client: Arc<Client>) {
         }
         let _under_way = client.begin();
         let shard = client.dice.below(client.plan.shards as usize) as u32;
-        client.witness.client_event(&ClientEvent::BackingUp { shard });
+        client.monitor.client_event(&ClientEvent::BackingUp { shard });
         if let Ok(backup) = client.call(DEADLINE, &v1::ReadShardRequest { shard }).await
             && let Some(summary) = &backup.summary
         {
-            client.witness.client_event(&ClientEvent::BackedUp { shard, campaigns: &backup.campaigns, summary });
+            client.monitor.client_event(&ClientEvent::BackedUp { shard, campaigns: &backup.campaigns, summary });
         }
     }
 }

@@ -64,7 +64,7 @@ pub(super) enum Retries {
     UntilQuiet,
 }
 
-/// Repeats the call until its outcome is known or the client gives up, and reports the operations to the witness.
+/// Repeats the call until its outcome is known or the client gives up, and reports the operations to the monitor.
 /// Returns the outcome, and the etag of the campaign that the answer showed.
 pub(super) async fn execute(client: &Client, edit: &Edit, retries: Retries) -> (Outcome, String) {
     let repeats = !edit.request_id.is_empty();
@@ -115,7 +115,7 @@ pub(super) async fn execute(client: &Client, edit: &Edit, retries: Retries) -> (
         client.pause(RETRY_MS).await;
     }
     for operation in attempts.into_operations().into_iter().chain(further) {
-        client.witness.client_event(&ClientEvent::Operation(&operation));
+        client.monitor.client_event(&ClientEvent::Operation(&operation));
     }
     last
 }
@@ -141,7 +141,7 @@ async fn attempt(client: &Client, edit: &Edit) -> Answer {
         Ok(Some(campaign)) => match observation(&campaign) {
             Some(observation) => (Outcome::Shown(observation), campaign.etag, false),
             None => {
-                client.witness.broken(
+                client.monitor.broken(
                     "linearizable",
                     format!("an answer shows an impossible campaign: {campaign:?}"),
                     at_ms,

@@ -96,7 +96,7 @@ fn begin_lost_seconds(client: &Client, named_ms: u64) -> Checked {
     // The moment is read from the clock of a node, which may be wrong by the plan's skew.
     let skew_ms = client.plan.skews_ms.iter().map(|skew_ms| skew_ms.unsigned_abs()).max().unwrap_or(0);
     let lacking_ms = known.lost_ms.saturating_sub(named_ms);
-    client.witness.line(client.true_ms(), &format!("the restore lacks the last {lacking_ms} ms"));
+    client.monitor.line(client.true_ms(), &format!("the restore lacks the last {lacking_ms} ms"));
     if named_ms > known.lost_ms + skew_ms {
         return Err(format!("the restore names {named_ms}, but the cluster was lost at {}", known.lost_ms));
     }
@@ -106,7 +106,7 @@ fn begin_lost_seconds(client: &Client, named_ms: u64) -> Checked {
     }
     known.complete_ms = named_ms - skew_ms;
     let retry_window_ms = client.plan.settings.retry_window_ms;
-    client.witness.ledger.lock().lose(Loss {
+    client.monitor.ledger.lock().lose(Loss {
         complete_ms: known.complete_ms,
         lost_ms: known.lost_ms,
         is_older_level: false,

@@ -30,7 +30,7 @@ const RUN_MS_MAX: u64 = 600_000;
 /// How long permanent campaigns are paused, on average.
 const PAUSED_MS: u64 = 1_500;
 
-/// Whether the witness receives all operations on a campaign of this name, from the first on.
+/// Whether the monitor receives all operations on a campaign of this name, from the first on.
 pub fn is_fully_observed(name: &str) -> bool {
     name.starts_with(TEMPORARY)
 }
@@ -110,7 +110,7 @@ impl<'a> Editor<'a> {
             request_id: if takes_id { format!("edit-{}", client.next_call()) } else { String::new() },
         };
         if matches!(action, Action::Delete { .. }) {
-            client.witness.client_event(&ClientEvent::Deleting(&edit.name));
+            client.monitor.client_event(&ClientEvent::Deleting(&edit.name));
         }
         let (outcome, etag) = call::execute(client, &edit, Retries::Bounded).await;
         match outcome {

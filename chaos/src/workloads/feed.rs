@@ -131,14 +131,14 @@ impl Reader<'_> {
         let silent = |_| Status::deadline_exceeded("no message came");
         let mut service = FeedServiceClient::new(self.route().channel);
         let mut stream = timeout(DEADLINE, service.read_feed(request)).await.map_err(silent)??.into_inner();
-        client.witness.answered(Method::ReadFeed);
+        client.monitor.answered(Method::ReadFeed);
         let mut due_ms = client.true_ms() + ACKNOWLEDGE_EVERY_MS;
         while let Some(message) = timeout(SILENCE, stream.message()).await.map_err(silent)?? {
             client.failures.lock().remove(reader);
             let cursor = message.cursor.clone().unwrap_or_default();
             let acknowledged = self.acknowledged.get(&cursor.shard).copied();
             let asked = self.cursors.insert(cursor.shard, cursor).map(|cursor| cursor.position).or(acknowledged);
-            client.witness.client_event(&ClientEvent::FeedRead { reader, asked, message: &message });
+            client.monitor.client_event(&ClientEvent::FeedRead { reader, asked, message: &message });
             if follow && client.stage.now() >= Stage::Quiet {
                 break;
             }

@@ -50,7 +50,7 @@ pub(super) async fn score(client: Arc<Client>) {
 
 fn pause_ms(client: &Client) -> u64 {
     let usual_ms = client.plan.load.pause_ms;
-    let billed = client.witness.settles.load(Ordering::Relaxed);
+    let billed = client.monitor.settles.load(Ordering::Relaxed);
     let must_count = client.plan.load.catches_up && billed < SETTLES_MIN;
     if billed >= BILLED_PLENTY {
         usual_ms * THINNED
@@ -86,7 +86,7 @@ async fn build_slate(client: &Arc<Client>, request: &v1::BuildSlateRequest) {
         match place(client, request).await {
             Ok(placements) if placements.is_empty() => return,
             Ok(placements) => {
-                client.witness.markers.hit(marker);
+                client.monitor.markers.hit(marker);
                 return play(client, placements);
             }
             Err(status) if matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => {

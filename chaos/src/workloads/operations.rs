@@ -88,7 +88,7 @@ async fn start_stale_plan(client: &Client) {
     }
     if let Ok(Some(begun)) = begin(client, spec, Some(plan.clone())).await {
         let what = format!("a stale plan was accepted: {plan:?}, as {begun:?}");
-        client.witness.broken("operations", what, client.true_ms());
+        client.monitor.broken("operations", what, client.true_ms());
     }
 }
 

@@ -84,9 +84,9 @@ pub(super) async fn follow_status(client: &Client, is_wanted: fn(&Advice) -> boo
         if !is_wanted(&advice) {
             continue;
         }
-        client.witness.line(client.true_ms(), &format!("the operator reads \"{text}\", next: {command}"));
+        client.monitor.line(client.true_ms(), &format!("the operator reads \"{text}\", next: {command}"));
         if let Err(status) = carry_out(client, advice).await {
-            client.witness.line(client.true_ms(), &format!("`{command}` has failed: {}", status.message()));
+            client.monitor.line(client.true_ms(), &format!("`{command}` has failed: {}", status.message()));
         }
     }
     let is_healthy = status.health() == ClusterHealth::Healthy || !copies.is_empty();
@@ -103,7 +103,7 @@ async fn carry_out(client: &Client, advice: Advice) -> Result<(), Status> {
         Advice::AddNode => {
             // The simulated nodes have no TLS, so they join without a token.
             client.desk.order(Order::AddNode).await;
-            client.witness.markers.hit("advice-added-node");
+            client.monitor.markers.hit("advice-added-node");
             tokio::time::sleep(JOINED).await;
         }
         Advice::Finalize => finalize(client).await?,
@@ -130,7 +130,7 @@ async fn operate(client: &Client, spec: OperationSpec) -> Result<(), Status> {
     }
     let Some(operation) = operations::begin(client, spec, None).await? else { return Ok(()) };
     if orderly::ends_well(client, operation.operation_id).await && replaces {
-        client.witness.markers.hit("advice-replaced-node");
+        client.monitor.markers.hit("advice-replaced-node");
     }
     Ok(())
 }
@@ -152,7 +152,7 @@ async fn set_up(client: &Client) -> Result<(), Status> {
 
 /// Tries to finish a held upgrade.
 pub(super) async fn finalize(client: &Client) -> Result<(), Status> {
-    client.witness.client_event(&ClientEvent::Finalizing);
+    client.monitor.client_event(&ClientEvent::Finalizing);
     client.call(DEADLINE, &v1::FinalizeUpgradeRequest { dry_run: false }).await.map(drop)
 }
 

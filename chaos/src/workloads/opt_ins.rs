@@ -47,7 +47,7 @@ pub(super) async fn select(client: Arc<Client>) {
     let own = owners(&client.plan.load).swap_remove(client.position);
     tokio::join!(keep_changing(&client, SHARED_OWNER), keep_changing(&client, &own));
     let export = until_done(&client, "export", async || export(&client).await).await;
-    client.witness.client_event(&ClientEvent::OptInsExported(&export));
+    client.monitor.client_event(&ClientEvent::OptInsExported(&export));
 }
 
 async fn until_done<T>(client: &Client, what: &str, attempt: impl AsyncFn() -> Result<T, Status>) -> T {
@@ -69,7 +69,7 @@ async fn keep_changing(client: &Client, owner: &str) {
         if client.dice.one_in(4)
             && let Ok(export) = export(client).await
         {
-            client.witness.client_event(&ClientEvent::OptInsExported(&export));
+            client.monitor.client_event(&ClientEvent::OptInsExported(&export));
         }
         client.pause(PAUSE_MS).await;
     }
@@ -106,7 +106,7 @@ async fn change(client: &Client, owner: &str) {
     until_done(client, owner, attempt).await;
     let changed =
         SelectionChanged { owner, selected: &selected, from_next_month, called_ms, returned_ms: true_now_ms() };
-    client.witness.client_event(&ClientEvent::SelectionChanged(changed));
+    client.monitor.client_event(&ClientEvent::SelectionChanged(changed));
 }
 
 /// All pages of an export as one.

@@ -37,7 +37,7 @@ pub(super) async fn report_after_recovery(client: Arc<Client>) {
         return;
     }
     client.until(Stage::Healed).await;
-    if !client.witness.ledger.lock().has_loss() {
+    if !client.monitor.ledger.lock().has_loss() {
         return;
     }
     let work = async {
@@ -52,13 +52,13 @@ pub(super) async fn report_after_recovery(client: Arc<Client>) {
     };
     client.judge("told", work.await);
     mark_fates(&client);
-    client.witness.markers.hit("play-log-reported-after-recovery");
+    client.monitor.markers.hit("play-log-reported-after-recovery");
     client.count("play log");
 }
 
 /// Reports the whole play log.
 pub(super) async fn report_again(client: &Client) -> Checked {
-    let tokens = client.witness.ledger.lock().play_log();
+    let tokens = client.monitor.ledger.lock().play_log();
     for batch in tokens.chunks(BATCH_EVENTS) {
         report(client, batch.to_vec()).await?;
     }
@@ -70,13 +70,13 @@ pub(super) async fn report(client: &Client, mut tokens: Vec<Vec<u8>>) -> Checked
     while !tokens.is_empty() {
         let mut request = v1::ReportRequest::default();
         for token in &tokens {
-            client.witness.ledger.lock().reporting(token);
+            client.monitor.ledger.lock().reporting(token);
             request.events.push(long_stream(token));
         }
         if let Ok(reply) = client.call(DEADLINE, &request).await {
             let mut unanswered = Vec::new();
             for (token, result) in tokens.into_iter().zip(&reply.results) {
-                client.witness.ledger.lock().answered(&token, Answer::from(result), true_now_ms())?;
+                client.monitor.ledger.lock().answered(&token, Answer::from(result), true_now_ms())?;
                 if matches!(result.status(), OutcomeStatus::Unknown | OutcomeStatus::Unavailable) {
                     unanswered.push(token);
                 }
@@ -100,7 +100,7 @@ pub(super) async fn audit(caller: &Caller<'_>) -> Checked {
         let page = caller.get(&request).await?;
         books.campaigns.extend(page.campaigns);
         if page.next_page_token.is_empty() {
-            return caller.client.witness.ledger.lock().audit(&books);
+            return caller.client.monitor.ledger.lock().audit(&books);
         }
         request.page_token = page.next_page_token;
     }
@@ -108,8 +108,8 @@ pub(super) async fn audit(caller: &Caller<'_>) -> Checked {
 
 /// Marks what has become of the lost cluster's plays.
 pub(super) fn mark_fates(client: &Client) {
-    let tally = client.witness.ledger.lock().tally();
-    client.witness.line(client.true_ms(), &format!("after the loss: {tally}"));
+    let tally = client.monitor.ledger.lock().tally();
+    client.monitor.line(client.true_ms(), &format!("after the loss: {tally}"));
     for (fate, marker) in [
         (Fate::Recovered, "lost-play-billed-again"),
         (Fate::Billed, "unreported-play-billed-after-loss"),
@@ -119,7 +119,7 @@ pub(super) fn mark_fates(client: &Client) {
         (Fate::LateAndRefused, "lost-late-play-refused"),
     ] {
         for _ in 0..tally.of(fate) {
-            client.witness.markers.hit(marker);
+            client.monitor.markers.hit(marker);
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) async fn rank(client: Arc<Client>, request: v1::BuildSlateRequest) {
         finish(&client, node, &request).await
     };
     if is_placed {
-        let markers = &client.witness.markers;
+        let markers = &client.monitor.markers;
         markers.hit(if node == scoring_node {
             "proposal-placed-on-the-same-node"
         } else {
@@ -78,7 +78,7 @@ async fn play(client: &Arc<Client>, node: usize, request: &v1::FinishSlateReques
     }
     let placements = place(client, node, request).await;
     if !placements.is_empty() {
-        client.witness.markers.hit("proposal-placed-again");
+        client.monitor.markers.hit("proposal-placed-again");
     }
     futures::future::join_all(placements.iter().map(|placement| outcomes::follow_up(client, placement))).await;
 }

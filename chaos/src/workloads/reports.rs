@@ -45,7 +45,7 @@ pub(super) async fn report(client: &Client, event: &v1::OutcomeEvent) -> bool {
     false
 }
 
-/// One call that the witness does not receive. `None`: no answer.
+/// One call that the monitor does not receive. `None`: no answer.
 pub(super) async fn send(client: &Client, event: &v1::OutcomeEvent) -> Option<v1::OutcomeResult> {
     send_to(client, client.any_node(), event, false).await
 }
@@ -60,16 +60,16 @@ async fn send_to(client: &Client, node: usize, event: &v1::OutcomeEvent, patient
 /// One call. `None`: no answer.
 pub(super) async fn report_once(client: &Client, event: &v1::OutcomeEvent) -> Option<OutcomeStatus> {
     let called_ms = client.true_ms();
-    client.witness.client_event(&ClientEvent::Reporting(event));
+    client.monitor.client_event(&ClientEvent::Reporting(event));
     let node = client.any_node();
     let is_patient = client.dice.one_in(2);
     let result = send_to(client, node, event, is_patient).await;
     let returned_ms = client.true_ms();
     let reported = ClientEvent::Reported { node, is_patient, event, result: result.as_ref(), called_ms, returned_ms };
-    client.witness.client_event(&reported);
+    client.monitor.client_event(&reported);
     let status = result.map(|result| result.status());
     if status == Some(OutcomeStatus::Billed) {
-        client.witness.settles.fetch_add(1, Ordering::Relaxed);
+        client.monitor.settles.fetch_add(1, Ordering::Relaxed);
         client.count("listeners");
     }
     status

@@ -49,14 +49,14 @@ pub(super) async fn restored(client: &Client) {
     client.until(Stage::Faults).await;
     let campaigns: Vec<_> = (0..client.plan.load.campaigns).map(|number| campaign(client, number)).collect();
     let digest: LedgersDigest = campaigns.iter().map(|campaign| LedgersDigest::of(campaign)).sum();
-    client.witness.client_event(&ClientEvent::Restoring { campaigns: campaigns.len() as u64, digest });
+    client.monitor.client_event(&ClientEvent::Restoring { campaigns: campaigns.len() as u64, digest });
     // After a failed step the client starts the restore again.
     while let Err(status) = restore(client, &campaigns, digest).await {
-        client.witness.line(client.true_ms(), &format!("the restore failed: {}", status.message()));
+        client.monitor.line(client.true_ms(), &format!("the restore failed: {}", status.message()));
         client.pause(RETRY_MS).await;
     }
-    client.witness.line(client.true_ms(), "the backup is restored");
-    client.witness.client_event(&ClientEvent::Restored);
+    client.monitor.line(client.true_ms(), "the backup is restored");
+    client.monitor.client_event(&ClientEvent::Restored);
     while step(client, &v1::ResumeClusterRequest {}).await.is_err() {
         client.pause(RETRY_MS).await;
     }

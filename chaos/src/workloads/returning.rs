@@ -110,7 +110,7 @@ impl Ranker<'_> {
         let (Some(with_album), Some(without_album)) = (&with_album, &without_album) else { return };
         // A node that is close to the deadline need not give the next bid its turn.
         if u128::from(self.client.true_ms() - called_ms) < DEADLINE.as_millis() / 2 {
-            self.client.witness.client_event(&ClientEvent::Compared(Compared { node, with_album, without_album }));
+            self.client.monitor.client_event(&ClientEvent::Compared(Compared { node, with_album, without_album }));
         }
     }
 

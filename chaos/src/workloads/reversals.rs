@@ -33,7 +33,7 @@ pub(super) async fn reverse(client: Arc<Client>, placement: v1::Placement) {
 
 async fn until_answered(client: &Client, token: &[u8]) {
     for _ in 0..TRIES_MAX {
-        client.witness.client_event(&ClientEvent::Reversing(token));
+        client.monitor.client_event(&ClientEvent::Reversing(token));
         let request =
             v1::ReverseRequest { tokens: vec![token.to_vec()], reason: "fraud".to_owned(), placement_ids: Vec::new() };
         let answer = client.call(DEADLINE, &request).await;
@@ -41,7 +41,7 @@ async fn until_answered(client: &Client, token: &[u8]) {
             !matches!(result.status(), ReversalStatus::Unknown | ReversalStatus::Unavailable)
         };
         if let Some(result) = answer.ok().and_then(|reply| reply.results.into_iter().find(is_final)) {
-            return client.witness.client_event(&ClientEvent::Reversed { token, result: &result });
+            return client.monitor.client_event(&ClientEvent::Reversed { token, result: &result });
         }
         client.pause(RETRY_MS).await;
     }

@@ -58,7 +58,7 @@ pub(super) async fn deliver(client: Arc<Client>) {
         ..campaigns::spec(&client, name, plays)
     });
     // The cluster purges these campaigns during a long run.
-    specs.iter().for_each(|spec| client.witness.client_event(&ClientEvent::Deleting(&spec.name)));
+    specs.iter().for_each(|spec| client.monitor.client_event(&ClientEvent::Deleting(&spec.name)));
     let created = futures::future::join_all(specs.map(|spec| campaigns::create_one(&client, spec)));
     let _ = tokio::time::timeout(Duration::from_millis(FLIGHT_MS / 2), created).await;
     tokio::spawn(sell(client.clone()));

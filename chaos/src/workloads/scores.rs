@@ -16,7 +16,7 @@ pub(super) const DEADLINE: Duration = Duration::from_millis(400);
 /// By default, promotion may displace a quarter of the tracks.
 pub(super) const POSITIONS_PER_PLACEMENT: u32 = 5;
 
-/// Makes one call for the scores of a request with an own slate, and tells the witness about it.
+/// Makes one call for the scores of a request with an own slate, and tells the monitor about it.
 pub(super) async fn score_once(
     client: &Client,
     node: usize,
@@ -27,7 +27,7 @@ pub(super) async fn score_once(
     let answer = client.call_node(node, DEADLINE, &asked).await;
     let returned_ms = client.true_ms();
     match &answer {
-        Ok(reply) => client.witness.client_event(&ClientEvent::Scored { request, reply, called_ms, returned_ms }),
+        Ok(reply) => client.monitor.client_event(&ClientEvent::Scored { request, reply, called_ms, returned_ms }),
         Err(status) => note_failure(client, node, called_ms, status),
     }
     answer
@@ -55,13 +55,13 @@ pub(super) async fn place(client: &Client, request: &v1::BuildSlateRequest) -> R
     Ok(reply.placements().chain(&reply.held_out).cloned().collect())
 }
 
-/// Makes one call of BuildSlate, and tells the witness about it and its placements.
+/// Makes one call of BuildSlate, and tells the monitor about it and its placements.
 pub(super) async fn build_once(
     client: &Client,
     node: usize,
     request: &v1::BuildSlateRequest,
 ) -> Result<v1::BuildSlateResponse, Status> {
-    witnessed(client, node, request, None, client.call_node(node, DEADLINE, request)).await
+    monitored(client, node, request, None, client.call_node(node, DEADLINE, request)).await
 }
 
 /// Does the same for FinishSlate.
@@ -72,10 +72,10 @@ pub(super) async fn finish_once(
 ) -> Result<v1::BuildSlateResponse, Status> {
     let slate = request.slate.as_ref().expect("a proposal has its own slate");
     let answer = async { Ok(client.call_node(node, DEADLINE, request).await?.slate.unwrap_or_default()) };
-    witnessed(client, node, slate, Some(&request.proposal), answer).await
+    monitored(client, node, slate, Some(&request.proposal), answer).await
 }
 
-async fn witnessed(
+async fn monitored(
     client: &Client,
     node: usize,
     request: &v1::BuildSlateRequest,
@@ -84,36 +84,36 @@ async fn witnessed(
 ) -> Result<v1::BuildSlateResponse, Status> {
     let call = client.next_call();
     let called_ms = client.true_ms();
-    client.witness.client_event(&ClientEvent::Building { node, request });
+    client.monitor.client_event(&ClientEvent::Building { node, request });
     let answer = answer.await;
     let returned_ms = client.true_ms();
     match &answer {
         Ok(reply) => {
             let built = Built { node, request, proposal, reply, called_ms, returned_ms };
-            client.witness.client_event(&ClientEvent::Built(built));
+            client.monitor.client_event(&ClientEvent::Built(built));
             let listener_id = &*request.listener_id;
             for placement in built.placements() {
                 if node >= client.plan.nodes as usize {
-                    client.witness.markers.hit("serve-only-node-placed");
+                    client.monitor.markers.hit("serve-only-node-placed");
                 }
                 let placed = Placed { listener_id, call, placement, called_ms, returned_ms };
-                client.witness.client_event(&ClientEvent::Placed(placed));
+                client.monitor.client_event(&ClientEvent::Placed(placed));
             }
         }
         Err(status) => {
-            client.witness.client_event(&ClientEvent::BuildFailed { request, called_ms, returned_ms });
+            client.monitor.client_event(&ClientEvent::BuildFailed { request, called_ms, returned_ms });
             note_failure(client, node, called_ms, status);
         }
     }
     answer
 }
 
-/// Tells the witness if a call has just failed because the node did not answer by the [`DEADLINE`], or because its feature
+/// Tells the monitor if a call has just failed because the node did not answer by the [`DEADLINE`], or because its feature
 /// level is too low.
 fn note_failure(client: &Client, node: usize, called_ms: u64, status: &Status) {
     if status.get_details_error_info().is_some_and(|info| info.reason == reason::UNSUPPORTED) {
         if client.plan.upgrade.is_some() {
-            client.witness.markers.hit("scores-refused-before-upgrade");
+            client.monitor.markers.hit("scores-refused-before-upgrade");
         } else {
             let what = format!("node-{} has always had the newest level, but answered {status:?}", node + 1);
             client.judge("upgrades", Err(what));
@@ -123,6 +123,6 @@ fn note_failure(client: &Client, node: usize, called_ms: u64, status: &Status) {
     // A node that stops cancels calls, too, but at once.
     let has_waited = u128::from(returned_ms - called_ms) >= DEADLINE.as_millis() / 2;
     if has_waited && matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) {
-        client.witness.client_event(&ClientEvent::Unanswered { client: client.position, node, called_ms, returned_ms });
+        client.monitor.client_event(&ClientEvent::Unanswered { client: client.position, node, called_ms, returned_ms });
     }
 }

@@ -43,7 +43,7 @@ async fn change_and_check(caller: &Caller<'_>, (field, place): &Term) -> Checked
         let twin = Caller::new(client);
         let (one, other) = tokio::try_join!(caller.get(&payment), twin.get(&payment))?;
         if one.repeated || other.repeated {
-            client.witness.markers.hit("payment-repeated");
+            client.monitor.markers.hit("payment-repeated");
         }
         if number == sets_term_at {
             let mut terms = OwnerTerms::default();

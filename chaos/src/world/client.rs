@@ -29,8 +29,8 @@ use super::{
 use crate::{
     clock::{Skew, SkewedClock, epoch_ms, true_elapsed},
     dice::Dice,
+    monitor::Monitor,
     plan::Plan,
-    witness::Witness,
 };
 
 const POLL_EVERY_MS: u64 = 200;
@@ -141,7 +141,7 @@ pub struct Client {
     /// What is played.
     pub plan: Arc<Plan>,
     /// Receives the client's requests and replies.
-    pub witness: Arc<Witness>,
+    pub monitor: Arc<Monitor>,
     /// The run's stage.
     pub stage: Arc<StageClock>,
     /// Successful calls by workload: they show whether a run makes progress.
@@ -167,7 +167,7 @@ impl Client {
         plan: Arc<Plan>,
         desk: Arc<Desk>,
         traffic: Arc<Traffic>,
-        witness: Arc<Witness>,
+        monitor: Arc<Monitor>,
         stage: Arc<StageClock>,
     ) -> Self {
         let name: Arc<str> = format!("client-{}", position + 1).into();
@@ -179,7 +179,7 @@ impl Client {
             name,
             skew: Arc::default(),
             plan,
-            witness,
+            monitor,
             stage,
             done: Mutex::default(),
             failures: Arc::default(),
@@ -199,7 +199,7 @@ impl Client {
         let dice = Dice::new(plan.seed, "survivor");
         let traffic = self.traffic.clone();
         let other =
-            Self::new(self.position, plan, self.desk.clone(), traffic, self.witness.clone(), self.stage.clone());
+            Self::new(self.position, plan, self.desk.clone(), traffic, self.monitor.clone(), self.stage.clone());
         // No client makes this many calls, so the numbers of the two processes differ.
         let calls = AtomicU64::new(500_000_000);
         Self { dice, calls, skew: self.skew.clone(), failures: self.failures.clone(), survives: true, ..other }
@@ -258,10 +258,10 @@ impl Client {
         }
     }
 
-    /// Tells the witness if a check that the client has made itself has failed.
+    /// Tells the monitor if a check that the client has made itself has failed.
     pub fn judge(&self, oracle: &str, found: Result<(), String>) {
         if let Err(what) = found {
-            self.witness.broken(oracle, what, self.true_ms());
+            self.monitor.broken(oracle, what, self.true_ms());
         }
     }
 
@@ -308,7 +308,7 @@ impl Client {
             std::future::pending::<()>().await;
         }
         let answer = rpc::send(route, Q::METHOD, within, request.encode_to_vec()).await?;
-        self.witness.answered(Q::METHOD);
+        self.monitor.answered(Q::METHOD);
         Ok(Q::Response::decode(&answer[..]).expect("a node sends valid messages"))
     }
 }

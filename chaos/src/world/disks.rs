@@ -23,7 +23,7 @@ use andante_cluster::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::{events::Copied, witness::NodeWitness};
+use crate::{events::Copied, monitor::NodeMonitor};
 
 /// What a log has besides its entries.
 #[derive(Debug, Clone, Default)]
@@ -34,12 +34,12 @@ struct Head {
     purged: Option<(u64, Bytes)>,
 }
 
-/// Notes what becomes durable, and passes it on to the witness.
+/// Notes what becomes durable, and passes it on to the monitor.
 struct Notes {
     heads: Mutex<BTreeMap<GroupId, Head>>,
     /// The disks are a copy: their writes are not those of the node.
     is_copy: AtomicBool,
-    witness: NodeWitness,
+    monitor: NodeMonitor,
 }
 
 impl DiskObserver for Notes {
@@ -58,22 +58,22 @@ impl DiskObserver for Notes {
             }
         }
         if !self.is_copy.load(Ordering::Relaxed) {
-            self.witness.log(group, op);
+            self.monitor.log(group, op);
         } else if group != GroupId::MARKS && matches!(op, LogOp::Vote(_) | LogOp::Append(_)) {
             // Of a node that was removed, a copy may mark its data before it hears that.
-            self.witness.copied(Copied::Wrote(group));
+            self.monitor.copied(Copied::Wrote(group));
         }
     }
 
     fn state(&self, group: GroupId, op: &StateOp) {
         if !self.is_copy.load(Ordering::Relaxed) {
-            self.witness.state(group, op);
+            self.monitor.state(group, op);
         }
     }
 
     fn snapshot(&self, group: GroupId, published: Option<&SnapshotInfo>) {
         if !self.is_copy.load(Ordering::Relaxed) {
-            self.witness.snapshot(group, published);
+            self.monitor.snapshot(group, published);
         }
     }
 }
@@ -99,18 +99,18 @@ pub struct Disks {
 }
 
 impl Disks {
-    /// Empty ones. `witness` receives what the node writes.
-    pub fn new(dir: PathBuf, witness: NodeWitness) -> Self {
-        Self::with(dir, MemoryStores::default(), false, witness)
+    /// Empty ones. `monitor` receives what the node writes.
+    pub fn new(dir: PathBuf, monitor: NodeMonitor) -> Self {
+        Self::with(dir, MemoryStores::default(), false, monitor)
     }
 
-    fn with(dir: PathBuf, stores: MemoryStores, is_copy: bool, witness: NodeWitness) -> Self {
-        let notes = Arc::new(Notes { heads: Mutex::default(), is_copy: AtomicBool::new(is_copy), witness });
+    fn with(dir: PathBuf, stores: MemoryStores, is_copy: bool, monitor: NodeMonitor) -> Self {
+        let notes = Arc::new(Notes { heads: Mutex::default(), is_copy: AtomicBool::new(is_copy), monitor });
         stores.observe(notes.clone());
         Self { dir, stores, notes, open_snapshots: Mutex::default() }
     }
 
-    /// Disks with a copy. Until a node gives its data up, `witness` learns only of votes and entries that are written
+    /// Disks with a copy. Until a node gives its data up, `monitor` learns only of votes and entries that are written
     /// there: a copy must not write any.
     ///
     /// # Errors
@@ -118,7 +118,7 @@ impl Disks {
     ///
     /// # Panics
     /// Outside a tokio runtime.
-    pub fn of_copy(image: &Image, witness: NodeWitness) -> io::Result<Self> {
+    pub fn of_copy(image: &Image, monitor: NodeMonitor) -> io::Result<Self> {
         let nobody_waits = || -> OnFlush { Box::new(|_| ()) };
         let stores = MemoryStores { state: image.records.image(), ..MemoryStores::default() };
         let log = stores.log.open();
@@ -141,7 +141,7 @@ impl Disks {
         for (group, position, records) in &image.snapshots {
             snapshots.publish(*group, position, &mut records.iter().cloned())?;
         }
-        Ok(Self::with(image.dir.clone(), stores, true, witness))
+        Ok(Self::with(image.dir.clone(), stores, true, monitor))
     }
 
     /// Copies them, and the files to a new folder. The node may run meanwhile.
@@ -286,12 +286,12 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::witness::Witness;
+    use crate::monitor::Monitor;
 
     const GROUP: GroupId = GroupId(1);
 
-    fn witness() -> NodeWitness {
-        NodeWitness { node: 0, witness: Witness::new(Arc::default(), Arc::default(), |_| Ok(())) }
+    fn monitor() -> NodeMonitor {
+        NodeMonitor { node: 0, monitor: Monitor::new(Arc::default(), Arc::default(), |_| Ok(())) }
     }
 
     /// Writes the entry and the vote of a term.
@@ -310,7 +310,7 @@ mod tests {
     async fn a_copy_has_what_the_disks_had_until_its_node_gives_it_up() {
         let root = tempfile::tempdir().expect("a temporary folder");
         let dir = root.path().join("disk");
-        let disks = Disks::new(dir.clone(), witness());
+        let disks = Disks::new(dir.clone(), monitor());
         let log = disks.open_log(&dir.join("log"), &OsThreads).expect("opens");
         fs::write(dir.join("identity"), "node 1").expect("writes");
         write(&*log, 1).await;
@@ -319,7 +319,7 @@ mod tests {
         write(&*log, 2).await;
         assert!(disks.has_more_than(&image));
 
-        let copy = Disks::of_copy(&image, witness()).expect("writes");
+        let copy = Disks::of_copy(&image, monitor()).expect("writes");
         let found = || copy.open_log(&copy.dir.join("log"), &OsThreads).expect("opens").recovered();
         let group = found().remove(&GROUP).expect("there is a log");
         let vote = codec::decode_vote(group.vote.expect("there is a vote")).expect("decodes");

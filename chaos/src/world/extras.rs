@@ -24,9 +24,9 @@ impl World {
         let position = self.hosts().len();
         let addresses = self.addresses.clone();
         let traffic = self.traffic.clone();
-        let witness = self.witness.clone();
+        let monitor = self.monitor.clone();
         let sabotage = self.sabotage.clone();
-        let slot = Arc::new(NodeSlot::new(position, addresses, &self.plan, &self.root, traffic, witness, sabotage));
+        let slot = Arc::new(NodeSlot::new(position, addresses, &self.plan, &self.root, traffic, monitor, sabotage));
         self.extras.push(Extra { slot: slot.clone(), restart_ms: None });
         self.sim.host(&*name_of(position), move || slot.clone().run_process());
     }
@@ -63,7 +63,7 @@ impl World {
             if *restart_ms.get_or_insert_with(|| now_ms + self.dice.within(RESTART_MS)) <= now_ms {
                 *restart_ms = None;
                 slot.lose_disks();
-                self.witness.node_event(slot.position, &NodeEvent::Removed, now_ms);
+                self.monitor.node_event(slot.position, &NodeEvent::Removed, now_ms);
                 self.sim.bounce(&*slot.name);
             }
         }

@@ -7,19 +7,19 @@ use andante_server::node::Node;
 use crate::{
     clock::true_elapsed,
     events::{Measured, RETURNING_SURFACE},
-    witness::Witness,
+    monitor::Monitor,
 };
 
 const READ_EVERY: Duration = Duration::from_secs(2);
 
-/// Shows the readings to the witness for as long as the node runs.
-pub(super) async fn watch(position: usize, node: &Node, witness: &Witness) {
+/// Shows the readings to the monitor for as long as the node runs.
+pub(super) async fn watch(position: usize, node: &Node, monitor: &Monitor) {
     let started_ms = true_elapsed().as_millis() as u64;
     loop {
         tokio::time::sleep(READ_EVERY).await;
         let costs = node.router().sample_listener_costs();
         let shown = costs.into_iter().find(|cost| cost.surface == RETURNING_SURFACE).unwrap_or_default();
         let at_ms = true_elapsed().as_millis() as u64;
-        witness.measured(&Measured { node: position, started_ms, at_ms, slates: shown.slates, cost: shown.cost });
+        monitor.measured(&Measured { node: position, started_ms, at_ms, slates: shown.slates, cost: shown.cost });
     }
 }

@@ -38,8 +38,8 @@ use crate::{
     clock::{Skew, SkewedClock, true_elapsed},
     dice::Dice,
     events::{Copied, NodeEvent},
+    monitor::{Monitor, NodeMonitor},
     plan::{Plan, Upgrade},
-    witness::{NodeWitness, Witness},
 };
 
 /// Where nodes serve clients.
@@ -107,7 +107,7 @@ pub struct NodeSlot {
     /// Counts its messages.
     pub traffic: Arc<Traffic>,
     /// Observes it.
-    pub witness: Arc<Witness>,
+    pub monitor: Arc<Monitor>,
     /// Below it lies a directory for each of its disks.
     root: PathBuf,
     /// How many disks it has lost.
@@ -135,14 +135,14 @@ impl NodeSlot {
         plan: &Plan,
         root: &Path,
         traffic: Arc<Traffic>,
-        witness: Arc<Witness>,
+        monitor: Arc<Monitor>,
         sabotage: Arc<Sabotage>,
     ) -> Self {
         let name = name_of(position);
         let is_old = plan.upgrade.is_some() && position < plan.nodes as usize;
         let level = FEATURE_LEVEL - u32::from(is_old);
         let root = root.join(&*name);
-        let disks = Disks::new(root.join("disk-0"), NodeWitness { node: position, witness: witness.clone() });
+        let disks = Disks::new(root.join("disk-0"), NodeMonitor { node: position, monitor: monitor.clone() });
         let slot = Self {
             position,
             is_serve_only: plan.serve_only && position + 1 == plan.hosts() as usize,
@@ -165,7 +165,7 @@ impl NodeSlot {
             shards: AtomicU32::new(plan.shards),
             zone: plan.zone(position),
             traffic,
-            witness,
+            monitor,
             lost_disks: AtomicU32::new(0),
             exits: AtomicU64::new(0),
             is_removed: AtomicBool::new(false),
@@ -240,8 +240,8 @@ impl NodeSlot {
         *self.errand.lock() = Some(errand);
     }
 
-    fn observer(&self) -> NodeWitness {
-        NodeWitness { node: self.position, witness: self.witness.clone() }
+    fn observer(&self) -> NodeMonitor {
+        NodeMonitor { node: self.position, monitor: self.monitor.clone() }
     }
 
     /// The environment of a process on a host.
@@ -315,7 +315,7 @@ impl NodeSlot {
         let options = Options { data_dir: old.dir.clone(), others: Vec::new(), may_be_old: false, preferred: None };
         Recovery::inspect(&env, options, || ())?.force_single_node(false)?;
         self.mount(new);
-        self.witness.markers.hit("recovered-without-majority");
+        self.monitor.markers.hit("recovered-without-majority");
         Ok(())
     }
 
@@ -333,7 +333,7 @@ impl NodeSlot {
         let ended = ended.map_or_else(|error| format!("{error:#}"), |()| "it stopped serving".to_owned());
         self.is_removed.store(is_removed, Ordering::Relaxed);
         self.exits.fetch_add(u64::from(!is_removed && ended != STOPPED), Ordering::Relaxed);
-        self.witness.node_event(self.position, &NodeEvent::Ended(ended), true_elapsed().as_millis() as u64);
+        self.monitor.node_event(self.position, &NodeEvent::Ended(ended), true_elapsed().as_millis() as u64);
         Ok(())
     }
 
@@ -360,7 +360,7 @@ impl NodeSlot {
         self.takes_over.store(false, Ordering::Relaxed);
         let node_id = node.info().node_id;
         let boot_id = node.info().boot_id;
-        self.witness.node_event(
+        self.monitor.node_event(
             self.position,
             &NodeEvent::Started { node_id, boot_id },
             true_elapsed().as_millis() as u64,
@@ -377,7 +377,7 @@ impl NodeSlot {
         let served = tokio::select! {
             served = serving => served,
             served = serve_labels(&node, &env), if self.serves_labels => served,
-            () = meter::watch(self.position, &node, &self.witness), if self.is_metered => Ok(()),
+            () = meter::watch(self.position, &node, &self.monitor), if self.is_metered => Ok(()),
             () = self.sabotage.apply_to(&node) => Ok(()),
             () = self.sabotage.report_status(self.position, &node) => Ok(()),
         };

@@ -45,7 +45,7 @@ pub(super) fn plan() -> Plan {
         latency_ms: (1, 10),
         sync_micros: (100, 1_000),
         blocking_micros: (100, 1_000),
-        queue_places: 0,
+        queue_capacity: 0,
         skews_ms: vec![0; 5],
         load,
         faults_ms: 60_000,

@@ -1388,7 +1388,7 @@ pub struct FollowerReport {
     pub matched: u64,
     /// The time since the follower last answered.
     #[prost(uint64, tag = "3")]
-    pub heard_ms_ago: u64,
+    pub last_reply_ms_ago: u64,
     /// The bytes of a snapshot sent to the follower so far, and the snapshot's size. Both are 0 if none is being sent.
     #[prost(uint64, tag = "4")]
     pub snapshot_bytes_sent: u64,

@@ -24,7 +24,7 @@ use crate::{
 /// The timeout for the nodes' reports, and for the command that begins an operation.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// A replica that has not answered its leader for longer is not working.
-const HEARD_WITHIN_MS: u64 = 3_000;
+const REPLY_WITHIN_MS: u64 = 3_000;
 
 /// How the operator wants the cluster to be balanced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -109,8 +109,9 @@ fn loads_of_working_shards(reports: &[NodeReport]) -> Loads {
     let load = |group: &GroupReport| {
         let led = group.leader.as_ref()?;
         let mut followers = led.followers.iter();
-        let works = followers
-            .all(|follower| follower.heard_ms_ago <= HEARD_WITHIN_MS && follower.matched + VOTER_LAG >= group.last_log);
+        let works = followers.all(|follower| {
+            follower.last_reply_ms_ago <= REPLY_WITHIN_MS && follower.matched + VOTER_LAG >= group.last_log
+        });
         Some((GroupId(group.group).shard()?, load_of(led.load.filter(|_| works)?)))
     };
     reports.iter().flat_map(|report| &report.groups).filter_map(load).collect()

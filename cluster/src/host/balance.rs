@@ -28,21 +28,21 @@ struct LedGroup {
 }
 
 /// How hand-overs went.
-struct History {
+struct HandOvers {
     last_end: Instant,
     last_slow: Option<Instant>,
 }
 
-impl History {
+impl HandOvers {
     fn recent(&self, shared: &Shared, directory: &Directory) -> Recent {
         let is_away = |node| shared.away(node).is_some();
         let has_quorum = |group: GroupId| {
             let here = group.shard().and_then(|shard| directory.replicas.get(&shard));
             here.is_none_or(|here| here.has_quorum(directory.has_standbys(), is_away))
         };
-        let trouble = self.last_slow.max(shared.leaders.slow_election(has_quorum));
-        let trouble_ago = trouble.map(|at| at.elapsed());
-        Recent { idle_for: self.last_end.elapsed(), trouble_ago, sync: shared.vitals.sync_time(shared.node_id) }
+        let slowdown = self.last_slow.max(shared.leaders.slow_election(has_quorum));
+        let slowdown_ago = slowdown.map(|at| at.elapsed());
+        Recent { idle_for: self.last_end.elapsed(), slowdown_ago, sync: shared.vitals.sync_time(shared.node_id) }
     }
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn balance(shared: Arc<Shared>) {
     let mut directory = shared.directory.clone();
     let mut led = shared.leaders.led_changes();
     let mut memory: BTreeMap<GroupId, LedGroup> = BTreeMap::new();
-    let mut history = History { last_end: Instant::now(), last_slow: None };
+    let mut history = HandOvers { last_end: Instant::now(), last_slow: None };
     while !shared.gate.is_stopping() {
         led.mark_unchanged();
         remember(&mut memory, &shared.leaders.led());

@@ -66,7 +66,7 @@ pub(super) fn leads(group: &Group) -> bool {
 /// unfit nodes come last.
 pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let metrics = group.raft.metrics().borrow_watched().clone();
-    let heard = metrics.heartbeat.unwrap_or_default();
+    let last_replies = metrics.heartbeat.unwrap_or_default();
     let matched = metrics.replication.unwrap_or_default();
     let stored = |voter: &NodeId| matched.get(voter).and_then(Option::as_ref).map_or(0, |id| id.index);
     let last = metrics.last_log_index.unwrap_or(0);
@@ -74,7 +74,7 @@ pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let voters = voters.filter(|voter| *voter != shared.node_id && !shared.leaders.is_leaving(*voter));
     let able = voters
         .filter(|voter| shared.away(*voter).is_none() && !shared.vitals.differs(*voter, group.id()))
-        .filter(|voter| matches!(heard.get(voter), Some(Some(at)) if at.elapsed() < LEASE))
+        .filter(|voter| matches!(last_replies.get(voter), Some(Some(at)) if at.elapsed() < LEASE))
         .filter(|voter| stored(voter) + MAX_LAG >= last)
         .map(|node| Successor {
             node,

@@ -179,9 +179,9 @@ impl PeerHandler for Handler {
             shared.leaders.set_reported(from, &groups);
             shared.leaders.set_leaving(from, notice.leaving);
             shared.leaders.set_full(from, notice.disk_low);
-            shared.vitals.heard(from, &notice);
+            shared.vitals.receive_notice(from, &notice);
             shared.peers.peer_reaches(from, notice.linked.into_iter().collect());
-            shared.peers.heard(from, notice.start, notice.refused_copies);
+            shared.peers.receive_notice(from, notice.start, notice.refused_copies);
         }
     }
 

@@ -37,12 +37,12 @@ pub(super) fn observe(group: &Group) -> Option<GroupObservation> {
     let metrics = group.raft.metrics();
     let metrics = metrics.borrow_watched();
     let matched = metrics.replication.as_ref()?;
-    let heard = metrics.heartbeat.as_ref()?;
+    let last_replies = metrics.heartbeat.as_ref()?;
     let progress: ProgressOf = matched
         .iter()
         .map(|(node, matched)| {
-            let heard_ago = heard.get(node).and_then(Option::as_ref).map(|at| at.elapsed());
-            (*node, Progress { matched: matched.as_ref().map(|id| id.index), heard_ago })
+            let last_reply_ago = last_replies.get(node).and_then(Option::as_ref).map(|at| at.elapsed());
+            (*node, Progress { matched: matched.as_ref().map(|id| id.index), last_reply_ago })
         })
         .collect();
     let members = &metrics.membership_config;

@@ -350,8 +350,8 @@ impl WaitLog {
             let progress = seen.group.progress.get(node).copied().unwrap_or_default();
             let missing = seen.group.last_log.saturating_sub(progress.matched.unwrap_or(0));
             let waited_s = waited.as_secs();
-            let heard_ago = progress.heard_ago;
-            tracing::warn!(%group, node, waited_s, missing, ?heard_ago, "a replica has not caught up. Check that its node is running");
+            let last_reply_ago = progress.last_reply_ago;
+            tracing::warn!(%group, node, waited_s, missing, ?last_reply_ago, "a replica has not caught up. Check that its node is running");
         }
     }
 }

@@ -47,7 +47,7 @@ async fn report_leader(shared: &Shared, group: &Group, probes: bool, deadline: I
     let probe =
         if probes { Some(group.probe(&shared.env.clock, shared.write_allowance(), deadline).await) } else { None };
     let metrics = group.raft.metrics().borrow_watched().clone();
-    let heard = metrics.heartbeat.unwrap_or_default();
+    let last_replies = metrics.heartbeat.unwrap_or_default();
     // The copy of the directory on a serve-only node is not a replica that anything relies on.
     let directory = shared.directory.borrow().clone();
     let counts = |node: &NodeId| *node != shared.node_id && !directory.serve_only.contains_key(node);
@@ -70,7 +70,7 @@ async fn report_leader(shared: &Shared, group: &Group, probes: bool, deadline: I
                 FollowerReport {
                     node_id,
                     matched: matched.map_or(0, |id| id.index),
-                    heard_ms_ago: match heard.get(&node_id) {
+                    last_reply_ms_ago: match last_replies.get(&node_id) {
                         Some(Some(at)) => at.elapsed().as_millis() as u64,
                         _ => u64::MAX,
                     },
@@ -112,10 +112,10 @@ pub(super) async fn survey(shared: &Arc<Shared>, deadline: Instant) -> Loads {
 pub(super) async fn survey_measured(shared: &Arc<Shared>, limit: Duration, deadline: Instant) -> Loads {
     // The caller needs the other half of its time to act.
     let half = deadline.saturating_duration_since(Instant::now()) / 2;
-    let patience = Instant::now() + half.min(MEASURED_WITHIN);
+    let deadline = Instant::now() + half.min(MEASURED_WITHIN);
     loop {
-        let said = leaders_say(shared, patience.min(Instant::now() + limit)).await;
-        if said.values().all(Option::is_some) || Instant::now() + ASK_AGAIN_AFTER >= patience {
+        let said = leaders_say(shared, deadline.min(Instant::now() + limit)).await;
+        if said.values().all(Option::is_some) || Instant::now() + ASK_AGAIN_AFTER >= deadline {
             return measured(said);
         }
         sleep(ASK_AGAIN_AFTER).await;

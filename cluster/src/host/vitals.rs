@@ -53,7 +53,7 @@ pub(super) struct VitalsTable(RwLock<BTreeMap<NodeId, Known>>);
 
 impl VitalsTable {
     /// Stores what a peer has sent.
-    pub(super) fn heard(&self, from: NodeId, notice: &LeadsNotice) {
+    pub(super) fn receive_notice(&self, from: NodeId, notice: &LeadsNotice) {
         let vitals = Vitals {
             sync: Duration::from_micros(notice.sync_micros),
             is_disk_full: notice.disk_full,

@@ -168,13 +168,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_refused_caller_gets_the_reason() {
-        let heard = refused("node 1 belongs to another cluster", None).await;
-        assert_eq!(heard.to_string(), "node 1 belongs to another cluster");
-        assert_eq!(superseded(&heard), None);
+        let received = refused("node 1 belongs to another cluster", None).await;
+        assert_eq!(received.to_string(), "node 1 belongs to another cluster");
+        assert_eq!(superseded(&received), None);
         let by = SupersededBy { boot_id: 7, address: "a:1".into(), runs: true, is_ahead: false };
-        let heard = refused("it runs at a:1", Some(by)).await;
+        let received = refused("it runs at a:1", Some(by)).await;
         let expected = Superseded { node_id: 2, boot_id: 7, address: "a:1".into(), runs: true, is_ahead: false };
-        assert_eq!(superseded(&heard), Some(&expected));
+        assert_eq!(superseded(&received), Some(&expected));
     }
 
     #[tokio::test]

@@ -195,7 +195,7 @@ impl Starts {
     }
 
     /// A node tells its start and the copies that it has refused.
-    pub(super) fn heard(&self, node: NodeId, start: Option<NodeStart>, refused_copies: Vec<String>) {
+    pub(super) fn receive_notice(&self, node: NodeId, start: Option<NodeStart>, refused_copies: Vec<String>) {
         let mut latest = self.latest.lock();
         // A former start may still have a connection.
         if let (Some(start), Some(known)) = (start, latest.get_mut(&node))
@@ -350,8 +350,8 @@ mod tests {
 
         // The first one marks its data, and tells it.
         let one = marked(one);
-        starts.heard(NODE, Some(with_latest_mark(one.clone())), Vec::new());
-        starts.heard(NODE, Some(marked(marked(other.clone()))), Vec::new());
+        starts.receive_notice(NODE, Some(with_latest_mark(one.clone())), Vec::new());
+        starts.receive_notice(NODE, Some(marked(marked(other.clone()))), Vec::new());
         assert_eq!(starts.latest()[&NODE], with_latest_mark(one.clone()), "the other one does not count");
         let behind = Admission::Doubted { by: with_latest_mark(one.clone()), data_is_equal: false };
         assert_eq!(starts.admit(NODE, &other, Some(20)), behind, "even after the end of the first");
@@ -374,8 +374,8 @@ mod tests {
         let start = NodeStart { address: "a:1".into(), ..first(10) };
         let refused = starts.refuse(NODE, &start, NodeStart { address: "b:1".into(), ..first(20) }, true, false);
         assert!(refused.why.contains("runs at b:1") && refused.why.contains("at a:1"), "{}", refused.why);
-        starts.heard(2, None, vec![refused.why.clone()]);
-        starts.heard(4, None, vec!["another".into()]);
+        starts.receive_notice(2, None, vec![refused.why.clone()]);
+        starts.receive_notice(4, None, vec!["another".into()]);
         assert_eq!(starts.refused(&[2].into()), std::slice::from_ref(&refused.why));
         assert_eq!(starts.refused(&[2, 4].into()).len(), 2);
         tokio::time::advance(REPORTED).await;

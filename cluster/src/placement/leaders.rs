@@ -40,14 +40,14 @@ pub struct Recent {
     /// Time since the node's last hand-over ended.
     pub idle_for: Duration,
     /// Time since a hand-over or an election was last slow, or failed; `None`: none was.
-    pub trouble_ago: Option<Duration>,
+    pub slowdown_ago: Option<Duration>,
     /// The time of a sync of the node's log.
     pub sync: Duration,
 }
 
 impl Recent {
     fn is_calm(&self) -> bool {
-        self.sync < SLOW_SYNC && self.trouble_ago.is_none_or(|ago| ago >= CALM_AFTER)
+        self.sync < SLOW_SYNC && self.slowdown_ago.is_none_or(|ago| ago >= CALM_AFTER)
     }
 }
 
@@ -101,11 +101,11 @@ mod tests {
     use crate::placement::Progress;
 
     const LONG: Duration = Duration::from_secs(3_600);
-    const CALM: Recent = Recent { idle_for: LONG, trouble_ago: None, sync: Duration::from_millis(2) };
+    const CALM: Recent = Recent { idle_for: LONG, slowdown_ago: None, sync: Duration::from_millis(2) };
 
     fn progress(nodes: &[(NodeId, u64, u64)]) -> ProgressOf {
         let one = |(node, matched, ago_ms): &(NodeId, u64, u64)| {
-            (*node, Progress { matched: Some(*matched), heard_ago: Some(Duration::from_millis(*ago_ms)) })
+            (*node, Progress { matched: Some(*matched), last_reply_ago: Some(Duration::from_millis(*ago_ms)) })
         };
         nodes.iter().map(one).collect()
     }
@@ -161,12 +161,12 @@ mod tests {
 
     #[test]
     fn leaderships_stay_while_elections_are_slow_except_those_that_an_operation_moves() {
-        let trouble = |seconds| Recent { trouble_ago: Some(Duration::from_secs(seconds)), ..CALM };
+        let slowdown = |seconds| Recent { slowdown_ago: Some(Duration::from_secs(seconds)), ..CALM };
         let table = [
             ("calm", CALM, true),
-            ("an election is slow", trouble(0), false),
-            ("one was slow a moment ago", trouble(19), false),
-            ("one was slow", trouble(20), true),
+            ("an election is slow", slowdown(0), false),
+            ("one was slow a moment ago", slowdown(19), false),
+            ("one was slow", slowdown(20), true),
             ("the disk is slow", Recent { sync: SLOW_SYNC, ..CALM }, false),
         ];
         for (name, recent, is_handed_over) in table {

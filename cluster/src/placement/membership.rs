@@ -350,8 +350,8 @@ mod tests {
 
     /// A group led by node 1 with 10,000 entries; members have matched this many.
     fn group(voter_sets: &[&[NodeId]], learners: &[NodeId], matched: &[(NodeId, u64)]) -> Group {
-        let heard_ago = Some(Duration::from_millis(20));
-        let progress = matched.iter().map(|(node, index)| (*node, Progress { matched: Some(*index), heard_ago }));
+        let last_reply_ago = Some(Duration::from_millis(20));
+        let progress = matched.iter().map(|(node, index)| (*node, Progress { matched: Some(*index), last_reply_ago }));
         Group {
             leader: 1,
             voter_sets: voter_sets.iter().map(|voters| set(voters)).collect(),
@@ -479,7 +479,7 @@ mod tests {
     #[test]
     fn a_member_that_has_fallen_silent_gets_no_vote() {
         let mut group = group(&[&[1]], &[2, 3], &[(1, 10_000), (2, 10_000), (3, 10_000)]);
-        let silent = Progress { matched: Some(10_000), heard_ago: Some(Duration::from_secs(2)) };
+        let silent = Progress { matched: Some(10_000), last_reply_ago: Some(Duration::from_secs(2)) };
         group.progress.insert(2, silent);
         assert_eq!(next(&group, &shard(&[1, 2, 3])), Step::CatchUp(set(&[2])));
     }

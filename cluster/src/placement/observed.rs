@@ -226,7 +226,7 @@ pub(super) fn requested_voters(directory: &Directory, gone: &BTreeSet<NodeId>) -
 }
 
 /// A member that has not answered for longer counts as away: several heartbeats.
-pub const HEARD_WITHIN: Duration = Duration::from_millis(1_000);
+pub const REPLY_WITHIN: Duration = Duration::from_millis(1_000);
 
 /// The replication progress of a group's member, as its leader knows it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -234,13 +234,13 @@ pub struct Progress {
     /// Last log index that it is known to have; `None`: not known yet, or nothing.
     pub matched: Option<u64>,
     /// Time since its last answer; `None`: it has not answered yet.
-    pub heard_ago: Option<Duration>,
+    pub last_reply_ago: Option<Duration>,
 }
 
 impl Progress {
-    /// Whether it has answered within [`HEARD_WITHIN`].
+    /// Whether it has answered within [`REPLY_WITHIN`].
     pub fn answers(&self) -> bool {
-        self.heard_ago.is_some_and(|ago| ago <= HEARD_WITHIN)
+        self.last_reply_ago.is_some_and(|ago| ago <= REPLY_WITHIN)
     }
 
     /// Whether it answers, and misses at most `lag` entries of a log that ends at `last_log`.

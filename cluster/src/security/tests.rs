@@ -79,9 +79,9 @@ async fn talk(a: &mut Box<dyn Io>, b: &mut Box<dyn Io>) {
         let ends = [&mut *a, &mut *b];
         ends[from].write_all(b"promote").await.expect("written");
         ends[from].flush().await.expect("flushed");
-        let mut heard = [0; 7];
-        ends[to].read_exact(&mut heard).await.expect("read");
-        assert_eq!(&heard, b"promote");
+        let mut received = [0; 7];
+        ends[to].read_exact(&mut received).await.expect("read");
+        assert_eq!(&received, b"promote");
     }
 }
 
@@ -156,8 +156,8 @@ async fn a_connection_to_any_node_names_the_node_and_refuses_other_clusters() {
         let (here, there) = pipe();
         let foreign = node(&foreign, 2);
         let (connected, _) = tokio::join!(one.connect_any(here), foreign.accept(there));
-        let heard = why(connected);
-        assert!(heard.contains("belongs to another cluster"), "{heard}");
+        let received = why(connected);
+        assert!(received.contains("belongs to another cluster"), "{received}");
     }
 }
 
@@ -168,10 +168,10 @@ async fn nodes_of_another_cluster_are_refused_on_both_sides() {
     // Even one that claims the same cluster id, with an authority of its own.
     for foreign in [theirs, authority(OURS)] {
         let (connected, accepted) = shake(&node(&ours, 1), 2, &node(&foreign, 2)).await;
-        let heard = why(connected);
-        assert!(heard.contains("node 2 belongs to another cluster"), "{heard}");
-        let heard = why(accepted);
-        assert!(heard.contains("belongs to another cluster"), "{heard}");
+        let received = why(connected);
+        assert!(received.contains("node 2 belongs to another cluster"), "{received}");
+        let received = why(accepted);
+        assert!(received.contains("belongs to another cluster"), "{received}");
     }
 }
 
@@ -196,8 +196,8 @@ async fn a_server_refuses_clients_of_another_cluster_that_would_trust_it() {
     let server = node(&ours, 2);
     let (connected, accepted) = tokio::join!(connector.connect(name, here), server.accept(there));
     assert!(connected.is_ok(), "the client accepts the server");
-    let heard = why(accepted);
-    assert!(heard.contains("another authority signed"), "{heard}");
+    let received = why(accepted);
+    assert!(received.contains("another authority signed"), "{received}");
 }
 
 #[tokio::test]
@@ -210,13 +210,13 @@ async fn expired_certificates_and_those_of_the_future_are_refused_with_their_dat
         let off = node_at(&authority, 2, clock_ms);
         // The side with the wrong clock refuses; the other side receives the reason.
         let (connected, accepted) = shake(&off, 1, &right).await;
-        let heard = why(connected);
-        assert!(heard.contains(words) && heard.contains("clocks"), "{heard}");
-        let heard = why(accepted);
-        assert!(heard.contains("clocks"), "{heard}");
+        let received = why(connected);
+        assert!(received.contains(words) && received.contains("clocks"), "{received}");
+        let received = why(accepted);
+        assert!(received.contains("clocks"), "{received}");
         let (connected, accepted) = shake(&right, 2, &off).await;
-        let heard = why(accepted);
-        assert!(heard.contains(words), "{heard}");
+        let received = why(accepted);
+        assert!(received.contains(words), "{received}");
         let mut connected = connected.expect("a TLS 1.3 client is done first");
         assert!(connected.read_u8().await.is_err(), "its first read fails");
     }
@@ -250,8 +250,8 @@ async fn plaintext_identifies_no_node_and_tls_reports_a_plaintext_peer() {
     assert!(connected.is_ok());
     let (mut here, there) = pipe();
     here.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("written");
-    let heard = why(node(&authority, 1).accept(there).await);
-    assert!(heard.contains("does not speak TLS"), "{heard}");
+    let received = why(node(&authority, 1).accept(there).await);
+    assert!(received.contains("does not speak TLS"), "{received}");
 }
 
 #[tokio::test]
@@ -282,10 +282,10 @@ async fn a_joining_node_refuses_clusters_that_the_token_does_not_pin() {
         assert!(accepted.is_err());
         why(connected)
     };
-    let heard = join(token(&theirs), node(&ours, 1), NOW_MS).await;
-    assert!(heard.contains("another cluster than the join token"), "{heard}");
-    let heard = join(token(&ours), node(&ours, 1), NOW_MS + 40 * DAY_MS).await;
-    assert!(heard.contains("expired"), "{heard}");
+    let received = join(token(&theirs), node(&ours, 1), NOW_MS).await;
+    assert!(received.contains("another cluster than the join token"), "{received}");
+    let received = join(token(&ours), node(&ours, 1), NOW_MS + 40 * DAY_MS).await;
+    assert!(received.contains("expired"), "{received}");
 
     // A server in between presents the pinned authority with a certificate that it did not sign.
     let key = NodeKey::generate().expect("key");
@@ -303,8 +303,8 @@ async fn a_joining_node_refuses_clusters_that_the_token_does_not_pin() {
     let clock = at(NOW_MS);
     let (connected, accepted) = tokio::join!(connect_for_join(here, &token, &clock), acceptor.accept(there));
     assert!(accepted.is_err());
-    let heard = why(connected);
-    assert!(heard.contains("cluster"), "{heard}");
+    let received = why(connected);
+    assert!(received.contains("cluster"), "{received}");
 }
 
 #[tokio::test]

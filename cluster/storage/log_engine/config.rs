@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// Time after which the witness file is stored again, twice that after a vote: damage to younger batches looks like a
+/// Time after which the watermark file is stored again, twice that after a vote: damage to younger batches looks like a
 /// torn tail.
-pub(super) const WITNESS_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sizes of the log's files.
 #[derive(Debug, Clone)]

@@ -1,5 +1,5 @@
 //! The file system under raft-engine: real files, with every sync counted, failed syncs remembered instead of causing a
-//! panic, and the witness updated before a file is deleted.
+//! panic, and the watermark updated before a file is deleted.
 
 use std::{
     io::{self, Seek, SeekFrom, Write},
@@ -15,13 +15,13 @@ use raft_engine::{
     internals::{EventListener, FileBlockHandle, FileId, FileNameExt, LogQueue},
 };
 
-use super::{cleaning::Cleaning, witness::Witness};
+use super::{cleaning::Cleaning, watermark::Watermark};
 use andante_env::Clock;
 
 /// What is watched in all files of one log.
 pub(super) struct Watch {
     clock: Arc<dyn Clock>,
-    pub(super) witness: Witness,
+    pub(super) watermark: Watermark,
     pub(super) cleaning: Cleaning,
     failure: OnceLock<(io::ErrorKind, String)>,
     pub(super) syncs: AtomicU64,
@@ -32,10 +32,10 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn new(clock: Arc<dyn Clock>, witness: Witness) -> Self {
+    pub(super) fn new(clock: Arc<dyn Clock>, watermark: Watermark) -> Self {
         Self {
             clock,
-            witness,
+            watermark,
             cleaning: Cleaning::default(),
             failure: OnceLock::new(),
             syncs: AtomicU64::new(0),
@@ -81,7 +81,7 @@ impl EventListener for Positions {
     fn on_append_log_file(&self, handle: FileBlockHandle) {
         match handle.id.queue {
             LogQueue::Append => self.0.append_file.store(handle.id.seq, Ordering::Release),
-            LogQueue::Rewrite => self.0.witness.rewritten(handle.id.seq, handle.offset + handle.len as u64),
+            LogQueue::Rewrite => self.0.watermark.rewritten(handle.id.seq, handle.offset + handle.len as u64),
         }
     }
 }
@@ -124,7 +124,7 @@ impl<F: FileSystem> FileSystem for WatchedFiles<F> {
         // The data that replaces the file may be in a failed sync.
         self.watch.check()?;
         if let Some(file) = log_file(path.as_ref()) {
-            self.watch.witness.deleting(file.queue, file.seq)?;
+            self.watch.watermark.deleting(file.queue, file.seq)?;
         }
         self.inner.delete(path)
     }

@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{
     super::{LogEntry, OnFlush, log_op::LogOp},
-    config::WITNESS_INTERVAL,
+    config::WATERMARK_INTERVAL,
     view::{Found, GroupView, Write},
 };
 use andante_machine::GroupId;
@@ -51,7 +51,7 @@ pub(super) enum Work {
     Write,
     /// Refuse these: the store failed or is closed.
     Refuse(io::Error),
-    /// Nothing to write: store the witness if it is stale.
+    /// Nothing to write: store the watermark if it is stale.
     Idle,
     /// Close the files, the queue is drained.
     Close,
@@ -212,7 +212,7 @@ impl Queue {
             }
             if !lag || state.error.is_some() {
                 self.work.wait(&mut state);
-            } else if self.work.wait_for(&mut state, WITNESS_INTERVAL).timed_out() {
+            } else if self.work.wait_for(&mut state, WATERMARK_INTERVAL).timed_out() {
                 return Work::Idle;
             }
         }

@@ -1,7 +1,7 @@
 //! Verifies a log before it is opened, without changes, and distinguishes a torn tail from damage.
 //!
 //! Each batch is synced before the next one is written, so at most the last batch of a queue may be incomplete. All
-//! others must be complete, with consecutive batch numbers, up to the batch in the witness.
+//! others must be complete, with consecutive batch numbers, up to the batch in the watermark.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use raft_engine::{
 use super::{
     super::durable_files::sync_dir,
     format::{Item, KEY_BATCH, KEY_VOTE, META_REGION, group, parse_batch, parse_file_header},
-    witness::Promise,
+    watermark::Promise,
 };
 use andante_machine::GroupId;
 
@@ -42,7 +42,7 @@ pub(super) fn has_files(dir: &Path) -> io::Result<bool> {
     Ok(!list(dir, LogQueue::Append)?.is_empty() || !list(dir, LogQueue::Rewrite)?.is_empty())
 }
 
-/// Verifies the checksums of all files, and the files against the witness.
+/// Verifies the checksums of all files, and the files against the watermark.
 pub(super) fn scan(dir: &Path, promise: &Promise) -> io::Result<Scan> {
     let mut log = Scanner { promise, found: Found { last_batch: promise.purged_batch, ..Found::default() } };
     let mut scan = Scan {

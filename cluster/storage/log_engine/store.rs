@@ -23,7 +23,7 @@ use super::{
     format::{KEY_BATCH, KEY_COMMITTED, KEY_EMPTIED, KEY_PURGED, KEY_VOTE, MARK_SET, META_REGION, group, region},
     scan,
     view::GroupView,
-    witness::{Promise, Witness},
+    watermark::{Promise, Watermark},
 };
 use andante_env::Clock;
 use andante_machine::GroupId;
@@ -58,11 +58,11 @@ pub(super) fn open<F: FileSystem + 'static>(
     promise.batch = promise.batch.max(found.last_batch);
     promise.rewrite_ends = found.rewrite_ends;
     promise.votes = found.votes.iter().map(|(group, vote)| (group.0, vote.clone())).collect();
-    let witness = Witness::new(witness_path(dir), promise, found.batches);
-    // Before the first file of the log: a log without a witness has lost it.
-    witness.store()?;
+    let watermark = Watermark::new(watermark_path(dir), promise, found.batches);
+    // Before the first file of the log: a log without a watermark has lost it.
+    watermark.store()?;
 
-    let watch = Arc::new(Watch::new(clock, witness));
+    let watch = Arc::new(Watch::new(clock, watermark));
     let engine = raft_engine::Engine::open_with(
         engine_config(&engine_dir, config, purge_threshold_bytes(dir, config)?)?,
         Arc::new(WatchedFiles::new(files, watch.clone())),
@@ -88,7 +88,8 @@ pub(super) fn open<F: FileSystem + 'static>(
     Ok(opened)
 }
 
-fn witness_path(dir: &Path) -> PathBuf {
+fn watermark_path(dir: &Path) -> PathBuf {
+    // Every format level stores the watermark under this name.
     dir.join("witness")
 }
 
@@ -103,12 +104,12 @@ fn lock(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Verifies the files against the witness; changes nothing.
+/// Verifies the files against the watermark; changes nothing.
 fn verify(dir: &Path, engine_dir: &Path) -> io::Result<(Promise, scan::Scan)> {
-    let promise = match Witness::read(&witness_path(dir))? {
+    let promise = match Watermark::read(&watermark_path(dir))? {
         Some(promise) => promise,
         None if scan::has_files(engine_dir)? => {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the log's witness file is missing"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the log's file `witness` is missing"));
         }
         None => Promise::default(),
     };
@@ -162,8 +163,8 @@ impl<F: FileSystem + 'static> Opened<F> {
         self.engine.write(&mut self.builder.batch, true).map_err(into_io)?;
         self.watch.check()?;
         self.last_batch = last_batch;
-        self.watch.witness.synced(last_batch, self.watch.append_file(), &[]);
-        self.watch.witness.store()
+        self.watch.watermark.synced(last_batch, self.watch.append_file(), &[]);
+        self.watch.watermark.store()
     }
 
     fn load_group(&mut self, group: GroupId) {

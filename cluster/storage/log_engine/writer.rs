@@ -11,7 +11,7 @@ use raft_engine::env::FileSystem;
 
 use super::{
     batch::{BatchBuilder, Framed, INDEX_BYTES, into_io},
-    config::WITNESS_INTERVAL,
+    config::WATERMARK_INTERVAL,
     files::Watch,
     helpers::Helpers,
     queue::{Queued, Work},
@@ -33,11 +33,11 @@ pub(super) struct Writer<F: FileSystem> {
     /// Asks for housekeeping, every `purge_interval_bytes` written.
     pub(super) purge_interval_bytes: u64,
     pub(super) unpurged_bytes: u64,
-    /// When the witness is stored next, if it is behind the log by then.
-    pub(super) witness_due_micros: u64,
+    /// When the watermark is stored next, if it is behind the log by then.
+    pub(super) watermark_due_micros: u64,
 }
 
-const WITNESS_INTERVAL_MICROS: u64 = WITNESS_INTERVAL.as_micros() as u64;
+const WATERMARK_INTERVAL_MICROS: u64 = WATERMARK_INTERVAL.as_micros() as u64;
 
 impl<F: FileSystem> Writer<F> {
     /// Runs until the store is dropped.
@@ -45,7 +45,7 @@ impl<F: FileSystem> Writer<F> {
         let mut batch = Vec::new();
         let mut last_write = Duration::ZERO;
         loop {
-            let lag = self.engine.is_some() && self.watch.witness.stale();
+            let lag = self.engine.is_some() && self.watch.watermark.stale();
             match self.shared.queue.next(&mut batch, lag, last_write) {
                 Work::Write => {
                     let begun = self.clock.monotonic_micros();
@@ -53,7 +53,7 @@ impl<F: FileSystem> Writer<F> {
                     last_write = Duration::from_micros(self.clock.monotonic_micros().saturating_sub(begun));
                 }
                 Work::Refuse(error) => call_back(&mut batch, &Err(error)),
-                Work::Idle => self.store_witness(),
+                Work::Idle => self.store_watermark(),
                 Work::Close => {
                     self.close_files(true);
                     self.shared.queue.set_closed();
@@ -74,8 +74,9 @@ impl<F: FileSystem> Writer<F> {
             Err(error) => self.shared.queue.fail(error),
         }
         call_back(batch, &result);
-        if result.is_ok() && self.watch.witness.stale() && self.clock.monotonic_micros() >= self.witness_due_micros {
-            self.store_witness();
+        if result.is_ok() && self.watch.watermark.stale() && self.clock.monotonic_micros() >= self.watermark_due_micros
+        {
+            self.store_watermark();
         }
     }
 
@@ -94,11 +95,11 @@ impl<F: FileSystem> Writer<F> {
         let bytes = engine.write(&mut self.builder.batch, true).map_err(into_io)? as u64;
         self.watch.check()?;
         self.last_batch = number;
-        if self.watch.witness.synced(number, self.watch.append_file(), &self.builder.votes) {
-            self.watch.witness.store()?;
+        if self.watch.watermark.synced(number, self.watch.append_file(), &self.builder.votes) {
+            self.watch.watermark.store()?;
             // A node that writes marks its log with a vote every second or so. The next one comes first, and saves two
             // syncs.
-            self.witness_due_micros = self.clock.monotonic_micros() + 2 * WITNESS_INTERVAL_MICROS;
+            self.watermark_due_micros = self.clock.monotonic_micros() + 2 * WATERMARK_INTERVAL_MICROS;
         }
 
         let written = &self.shared.written;
@@ -115,9 +116,9 @@ impl<F: FileSystem> Writer<F> {
         Ok(())
     }
 
-    fn store_witness(&mut self) {
-        self.witness_due_micros = self.clock.monotonic_micros() + WITNESS_INTERVAL_MICROS;
-        if let Err(error) = self.watch.witness.store() {
+    fn store_watermark(&mut self) {
+        self.watermark_due_micros = self.clock.monotonic_micros() + WATERMARK_INTERVAL_MICROS;
+        if let Err(error) = self.watch.watermark.store() {
             self.shared.queue.fail(&error);
         }
     }
@@ -128,7 +129,7 @@ impl<F: FileSystem> Writer<F> {
         self.helpers.end();
         self.shared.queue.wait_for_helpers();
         if graceful {
-            self.store_witness();
+            self.store_watermark();
         }
         // Cuts what was allocated ahead.
         drop(engine);
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_that_come_about_as_often_as_the_witness_is_due_store_it_alone() {
+    fn votes_that_come_about_as_often_as_the_watermark_is_due_store_it_alone() {
         let dir = tempfile::tempdir().unwrap();
         let clock = Arc::new(Hand::default());
         let store = EngineLogStore::open(dir.path(), &LogEngineConfig::default(), clock.clone(), &OsThreads).unwrap();
@@ -183,14 +184,14 @@ mod tests {
             write(Box::new(move |flushed| done.send(flushed).unwrap()));
             result.recv().unwrap().unwrap();
         };
-        let witness = || fs::read(dir.path().join("witness")).unwrap();
-        clock.0.store(WITNESS_INTERVAL_MICROS, Ordering::SeqCst);
+        let watermark = || fs::read(dir.path().join("witness")).unwrap();
+        clock.0.store(WATERMARK_INTERVAL_MICROS, Ordering::SeqCst);
         synced(&|done| store.save_vote(GROUP, Bytes::from_static(b"vote"), done));
-        let with_vote = witness();
-        clock.0.store(WITNESS_INTERVAL_MICROS * 5 / 2, Ordering::SeqCst);
+        let with_vote = watermark();
+        clock.0.store(WATERMARK_INTERVAL_MICROS * 5 / 2, Ordering::SeqCst);
         for index in 1..3 {
             synced(&|done| store.append(GROUP, vec![LogEntry { index, data: Bytes::new() }], done));
         }
-        assert_eq!(witness(), with_vote);
+        assert_eq!(watermark(), with_vote);
     }
 }

@@ -118,8 +118,8 @@ async fn a_vote_older_than_promised_is_refused() {
     save_vote(&store, G1, b"second").await.unwrap();
     // As if the last batch, with the vote in it, had been lost from the log, without a graceful end.
     let mut bad = before;
-    let witness = PathBuf::from("witness");
-    bad.insert(witness.clone(), files(disk.0.path())[&witness].clone());
+    let watermark = PathBuf::from("witness");
+    bad.insert(watermark.clone(), files(disk.0.path())[&watermark].clone());
     assert_refused(&bad, "a lost vote");
 }
 

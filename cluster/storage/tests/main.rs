@@ -1,5 +1,6 @@
 //! The contracts that real and simulated stores must both keep, and their behaviour on failing disks.
 
+#[path = "common/common.rs"]
 mod common;
 mod disk_faults;
 mod log_engine_damage;

@@ -80,7 +80,7 @@ impl View {
             [query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor); 2]
         } else {
             let boost = weights.boost(price_micros);
-            let boost = if context.has_choice { boost.min(weights.patient_boost()) } else { boost };
+            let boost = if context.has_choice { boost.min(weights.initial_boost()) } else { boost };
             [boost.min(ceiling), boost]
         };
         // Both fit into a quote exactly.

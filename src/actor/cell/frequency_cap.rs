@@ -102,9 +102,9 @@ impl<'a> FrequencyCap<'a> {
         // Outcomes come before closings, so that a played token counts without a gap.
         for reported in &effects.reported {
             if let Some((cell, campaign)) = counting(reported.key).zip(book.campaign(reported.key)) {
-                let heard = reported.heard.map(|page| (&campaign.heard, page));
+                let cap_plays = reported.cap_plays.map(|page| (&campaign.cap_plays, page));
                 let token = (reported.number, reported.sequence);
-                cell.frequency_cap().change(|filter| filter.reported(reported.listener, token, heard));
+                cell.frequency_cap().change(|filter| filter.reported(reported.listener, token, cap_plays));
             }
         }
         for effect in &effects.events {

@@ -198,8 +198,8 @@ impl<'a> Schedule<'a> {
     }
 
     /// How long the cell's step may wait while the steps of other cells are due too.
-    pub(crate) fn patience_ms(self, monotonic_ms: u64) -> u64 {
-        self.cadence().patience_ms(monotonic_ms, self.backlog(monotonic_ms))
+    pub(crate) fn delay_max_ms(self, monotonic_ms: u64) -> u64 {
+        self.cadence().delay_max_ms(monotonic_ms, self.backlog(monotonic_ms))
     }
 
     /// Whether there were opportunities since the previous step.

@@ -7,7 +7,7 @@ use andante_campaign::{
     controller::{AWAITS_LATE_PLAYS, schedule::Moment},
     explain::LostReason,
     goal::GoalKind,
-    guardrails::{Capped, History},
+    guardrails::{Capped, ListenerHistory},
     merge::chance,
 };
 
@@ -23,7 +23,7 @@ pub struct ScoreQuery<'a> {
     /// Hash of the listener.
     pub listener: u64,
     /// The listener's recent promotions, if the frequency caps are counted in them.
-    pub history: Option<&'a History>,
+    pub history: Option<&'a ListenerHistory>,
     /// Hash of the surface.
     pub surface: u64,
     /// The two letters of the market.

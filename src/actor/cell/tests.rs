@@ -1,6 +1,6 @@
 mod exchange;
 
-use andante_campaign::guardrails::History;
+use andante_campaign::guardrails::ListenerHistory;
 
 use super::*;
 use andante_api::v1::{ClaimStatus, DecisionReason};
@@ -220,7 +220,7 @@ fn a_capped_listener_costs_no_token() {
 #[test]
 fn a_request_with_a_history_is_counted_there_alone_and_leaves_nothing_behind() {
     let cell = served(1);
-    let [empty, full] = [History::default(), History::new([(cell.key, 0)], true)];
+    let [empty, full] = [ListenerHistory::default(), ListenerHistory::new([(cell.key, 0)], true)];
     let take = |history| cell.take(&ScoreQuery { history: Some(history), ..query(0) }).map(drop);
     assert_eq!((take(&full), take(&empty)), (Err(TakeRefused::FrequencyCap), Ok(())));
     assert!(cell.shard.cap_memory().bytes() == 0 && !cell.shard.has_issued());
@@ -236,7 +236,7 @@ fn at_the_limit_of_its_memory_a_node_promotes_only_with_a_history_until_it_has_f
     let other = ScoreQuery { listener: 8, ..query(0) };
     assert_eq!(cell.bid(&other, track_key("track"), 1.0), Err(DecisionReason::ListenerLimit));
     assert_eq!(cell.take(&other), Err(TakeRefused::FrequencyCap));
-    assert!(cell.take(&ScoreQuery { history: Some(&History::default()), ..other }).is_ok());
+    assert!(cell.take(&ScoreQuery { history: Some(&ListenerHistory::default()), ..other }).is_ok());
     cell.frequency_cap().forget_lapsed(query(0).now_ms + 60_000);
     assert!(cell.take(&other).is_ok() && shard.cap_memory().is_full());
     drop(cell);

@@ -25,7 +25,7 @@ const LEADER_STEP_MS: u64 = 297;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
     /// They follow the timetable.
-    Patient,
+    Batched,
     /// They wait only for the shard's previous entry.
     Immediate,
 }

@@ -231,7 +231,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_entry_is_due_when_its_most_urgent_job_is_or_when_it_is_full() {
-        use Urgency::{Immediate, Patient};
+        use Urgency::{Batched, Immediate};
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         // The jobs arrive one millisecond apart.
@@ -244,9 +244,9 @@ mod tests {
             waiting.due
         };
         assert_eq!(due(&[]), None);
-        assert_eq!(due(&[(1, Patient), (1, Patient)]), Some(at(batching::ARRIVAL_MS)));
-        assert_eq!(due(&[(1, Patient), (1, Immediate)]), Some(at(1)));
-        assert_eq!(due(&[(1, Immediate), (1, Patient)]), Some(at(1)));
-        assert_eq!(due(&[(1, Patient), (ENOUGH_OUTCOMES - 1, Patient)]), Some(at(1)));
+        assert_eq!(due(&[(1, Batched), (1, Batched)]), Some(at(batching::ARRIVAL_MS)));
+        assert_eq!(due(&[(1, Batched), (1, Immediate)]), Some(at(1)));
+        assert_eq!(due(&[(1, Immediate), (1, Batched)]), Some(at(1)));
+        assert_eq!(due(&[(1, Batched), (ENOUGH_OUTCOMES - 1, Batched)]), Some(at(1)));
     }
 }

@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 
 use super::KeyState;
 
-type Counts = HashMap<u64, u32, KeyState>;
+type CountsByKey = HashMap<u64, u32, KeyState>;
 
 /// The work in the current and the previous period, by the key of its campaign.
 #[derive(Default)]
-pub struct Work(Mutex<[Counts; 2]>);
+pub struct Work(Mutex<[CountsByKey; 2]>);
 
 impl Work {
     pub(super) fn add(&self, campaigns: impl IntoIterator<Item = u64>) {

@@ -23,10 +23,10 @@ const BOUNDS_MICROS: [u64; 17] = [
 ///
 /// The library's own histogram takes a mutex for every observation; the score path takes none.
 #[derive(Debug, Clone, Default)]
-pub struct DurationHistogram(Arc<Counts>);
+pub struct DurationHistogram(Arc<BucketCounts>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct BucketCounts {
     /// One per bound, and one for what is longer than the last.
     buckets: [AtomicU64; BOUNDS_MICROS.len() + 1],
     sum_micros: AtomicU64,

@@ -249,7 +249,7 @@ mod tests {
 
     use super::*;
 
-    type Trouble = fn(&Metrics);
+    type Fault = fn(&Metrics);
 
     fn call(metrics: &Metrics, method: Method, code: Code, micros: u64) {
         metrics.rpc.begin(method).finish(code, micros);
@@ -259,15 +259,15 @@ mod tests {
         metrics.outcome(&OutcomeResult { status: status.into(), ..OutcomeResult::default() });
     }
 
-    /// Plays a minute with a hundred healthy events of each sort, and ten of `trouble`. Returns the findings after it.
-    async fn minute(symptoms: &mut Symptoms, metrics: &Metrics, trouble: Trouble) -> Vec<Remark> {
+    /// Plays a minute with a hundred healthy events of each sort, and ten of `fault`. Returns the findings after it.
+    async fn minute(symptoms: &mut Symptoms, metrics: &Metrics, fault: Fault) -> Vec<Remark> {
         for _ in 0..100 {
             call(metrics, Method::BuildSlate, Code::Ok, 1_000);
             outcome(metrics, OutcomeStatus::Billed);
             metrics.claim(ClaimStatus::Placed);
             metrics.log_syncs.inc();
         }
-        (0..10).for_each(|_| trouble(metrics));
+        (0..10).for_each(|_| fault(metrics));
         metrics.queue.observe_micros(100);
         advance(MINUTE).await;
         symptoms.sample(metrics, 7)
@@ -275,7 +275,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_lasting_symptom_is_named_after_three_minutes_until_it_ends() {
-        let troubles: [(Trouble, &str); 14] = [
+        let faults: [(Fault, &str); 14] = [
             (|it| call(it, Method::Report, Code::ResourceExhausted, 1), "reports fail on node 7"),
             (|it| drop(it.rpc.begin(Method::FinishSlate)), "give up"),
             (|it| outcome(it, OutcomeStatus::Unknown), "cannot process"),
@@ -291,14 +291,14 @@ mod tests {
             (|it| _ = it.log_sync_micros.inc_by(600_000), "disk sync"),
             (|it| _ = it.failed_handshakes.inc(), "handshakes"),
         ];
-        for (trouble, named) in troubles {
+        for (fault, named) in faults {
             let metrics = Metrics::new();
             let mut symptoms = Symptoms::default();
             symptoms.sample(&metrics, 7);
             for _ in 1..LASTING_MINUTES {
-                assert_eq!(minute(&mut symptoms, &metrics, trouble).await, [], "{named}");
+                assert_eq!(minute(&mut symptoms, &metrics, fault).await, [], "{named}");
             }
-            let found = minute(&mut symptoms, &metrics, trouble).await;
+            let found = minute(&mut symptoms, &metrics, fault).await;
             assert!(found.len() == 1 && found[0].text.contains(named), "{named}: {found:?}");
             assert_eq!(minute(&mut symptoms, &metrics, |_| {}).await, [], "{named}");
         }

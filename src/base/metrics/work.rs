@@ -38,11 +38,11 @@ pub(crate) struct PoolMetrics {
 
 impl WorkMetrics {
     pub(super) fn register(registrar: &mut Registrar) -> Self {
-        let taken: ByPool<Gauge> = registrar.add("work_taken", "places", "Places in use, by class and pool");
+        let taken: ByPool<Gauge> = registrar.add("work_taken", "places", "Permits in use, by class and pool");
         let waiting: ByPool<Gauge> =
-            registrar.add("work_waiting", "calls", "Calls that are waiting for a place or a CPU, by class and pool");
+            registrar.add("work_waiting", "calls", "Calls that are waiting for a permit or a CPU, by class and pool");
         let help =
-            "How long calls waited for a place, by class and pool. For slates and scores it is the wait for a CPU";
+            "How long calls waited for a permit, by class and pool. For slates and scores it is the wait for a CPU";
         let wait: ByPool<DurationHistogram> = registrar.add("work_wait", "seconds", help);
         let help = "Calls that were refused or ended, by class, pool and reason. The reasons are `overload` of the \
                     node, a `full` pool, a caller that has its `share`, and a `stalled` stream";

@@ -23,7 +23,7 @@ use tokio::{
 use tonic::metadata::MetadataMap;
 
 use super::{
-    Place, Refused, Stalled, Tenant, Workload,
+    Permit, Refused, Stalled, Tenant, Workload,
     turns::{Lane, PIECE},
 };
 use crate::rpc::{Class, Pool};
@@ -39,13 +39,13 @@ tokio::task_local! {
     static CURRENT: Arc<Job>;
 }
 
-/// A call with its caller and its place. The place is free again when the job is dropped.
+/// A call with its caller and its permit. The permit is free again when the job is dropped.
 pub struct Job {
     workload: Arc<Workload>,
     tenant: Mutex<Tenant>,
     /// Whether its pieces take turns while slates wait.
     is_bulk: AtomicBool,
-    place: OnceLock<Place>,
+    permit: OnceLock<Permit>,
     lane: OnceLock<Arc<Lane>>,
     piece: Mutex<Piece>,
 }
@@ -72,12 +72,12 @@ impl Piece {
 }
 
 impl Job {
-    /// A job without a place yet. `is_bulk` makes it bulk work whatever its pool is.
+    /// A job without a permit yet. `is_bulk` makes it bulk work whatever its pool is.
     pub fn new(workload: Arc<Workload>, tenant: Tenant, is_bulk: bool) -> Arc<Self> {
         let tenant = Mutex::new(tenant);
         let is_bulk = AtomicBool::new(is_bulk);
         let piece = Mutex::new(Piece::new(false));
-        Arc::new(Self { workload, tenant, is_bulk, place: OnceLock::new(), lane: OnceLock::new(), piece })
+        Arc::new(Self { workload, tenant, is_bulk, permit: OnceLock::new(), lane: OnceLock::new(), piece })
     }
 
     /// The job of a call from another node. It has the tenant and the class of that node's own job.
@@ -116,19 +116,19 @@ impl Job {
         *tenant = tenant.for_owner(owner);
     }
 
-    /// Takes the job's place. See [`Workload::admit`].
-    pub async fn admit(&self, pool: Pool, patience: Duration) -> Result<(), Refused> {
+    /// Takes the job's permit. See [`Workload::admit`].
+    pub async fn admit(&self, pool: Pool, wait_max: Duration) -> Result<(), Refused> {
         let tenant = *self.tenant.lock();
-        let place = self.workload.admit(pool, tenant, patience).await?;
-        self.place.get_or_init(|| place);
+        let permit = self.workload.admit(pool, tenant, wait_max).await?;
+        self.permit.get_or_init(|| permit);
         self.is_bulk.fetch_or(pool.class() == Class::Bulk, Relaxed);
         Ok(())
     }
 
-    /// See [`Place::unless_stalled`].
+    /// See [`Permit::unless_stalled`].
     pub async fn unless_stalled<T>(&self, progress: impl Future<Output = T>) -> Result<T, Stalled> {
-        match self.place.get() {
-            Some(place) => place.unless_stalled(progress).await,
+        match self.permit.get() {
+            Some(permit) => permit.unless_stalled(progress).await,
             None => Ok(progress.await),
         }
     }

@@ -125,7 +125,7 @@ impl Marks {
     }
 
     /// Whether the token has an outcome other than NOT_USED.
-    pub(super) fn is_heard(self) -> bool {
+    pub(super) fn is_played(self) -> bool {
         matches!(self.state, TokenState::Settled | TokenState::Finished) || self.notes != 0
     }
 }

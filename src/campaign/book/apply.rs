@@ -7,12 +7,12 @@ use andante_machine::mutant;
 use crate::{
     book::{
         Book, CampaignState, Effect, backup,
-        carriers::NOT_ONE_BY_ONE,
-        heard::groups::Heard,
+        cap_plays::groups::CapPlays,
         keys::campaign_key,
         late::LateReserve,
         ledger::Ledger,
         limits::*,
+        opt_in_parts::NOT_ONE_BY_ONE,
         records::Part,
         request::{Asked, Known},
         rights::{FENCED, PAUSE_LOCKED},
@@ -77,7 +77,7 @@ impl Book {
             Some(Kind::Recall(recall)) => self.recall(recall),
             Some(Kind::Fence(fence)) => self.raise_fence(fence),
             Some(Kind::FenceOptIn(fence)) => self.fence_opt_in(fence),
-            Some(Kind::SetCarriers(set)) => self.set_carriers(set),
+            Some(Kind::SetOptInParts(set)) => self.set_opt_in_parts(set),
             Some(Kind::Settle(settle)) => self.settle(settle),
             Some(Kind::Reverse(reverse)) => self.reverse(reverse),
             Some(Kind::Feed(command)) => self.change_feed(command),
@@ -88,7 +88,7 @@ impl Book {
                 Reply::default()
             }
             Some(Kind::Register(change)) => self.change_register(change),
-            Some(Kind::SetBars(bars)) => self.set_bars(bars),
+            Some(Kind::SetRestrictions(restrictions)) => self.set_restrictions(restrictions),
             Some(Kind::CloseExpired(close)) => self.close_expired(close),
             Some(Kind::SetShardTime(set)) => self.set_shard_time(set.now_ms),
             Some(Kind::Delete(delete)) => self.delete(delete, PLAIN, false),
@@ -168,9 +168,9 @@ impl Book {
             control: None,
             open: BTreeMap::new(),
             closed: BTreeMap::new(),
-            heard: Heard::default(),
+            cap_plays: CapPlays::default(),
             tracks: Vec::new(),
-            bars: Arc::default(),
+            restrictions: Arc::default(),
             stops: None,
             token_terms: Vec::new(),
             skipped_from: Vec::new(),
@@ -281,7 +281,7 @@ impl Book {
             }
         });
         self.list_owners(&spec.name, [spec.owner.as_str()]);
-        self.drop_outdated_bars(at, changes_hands);
+        self.drop_outdated_restrictions(at, changes_hands);
         self.mark(at, Part::Settings);
         Ok(())
     }
@@ -367,7 +367,7 @@ impl Book {
         let revision = state.revision;
         let before = is_logged.then(|| state.clone());
         let current = Version { incarnation: state.incarnation, revision };
-        // An operator can pause, resume and delete a carrier.
+        // An operator can pause, resume and delete an opt-in part.
         let is_bound = asked.caller.is_some_and(|caller| !caller.owners.is_empty());
         let done = if state.spec.opt_in.is_some() && (is_bound || operation == Operation::End) {
             Err(Refused::new(Refusal::Invalid, NOT_ONE_BY_ONE))

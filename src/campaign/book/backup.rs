@@ -27,7 +27,7 @@ use crate::{
         former_tracks, journal,
         keys::campaign_key,
         limits::*,
-        records::{FEED, HEARD, META, Part},
+        records::{CAP_PLAYS, FEED, META, Part},
         restore::campaign_state,
         tails,
     },
@@ -223,7 +223,7 @@ impl Book {
     /// book's. The feed and the plays for frequency caps are left out, because they name listeners and no restore needs them.
     pub fn records_for_backup(&self) -> impl Iterator<Item = Record> + Send + use<> {
         self.snapshot().filter_map(|record| match record.key[0] {
-            FEED | HEARD => None,
+            FEED | CAP_PLAYS => None,
             META => {
                 let meta = ShardMeta::decode(&record.value[..]).expect("the book has just written the record");
                 Some(Record { value: ShardMeta { feed: None, ..meta }.encode_to_vec(), ..record })

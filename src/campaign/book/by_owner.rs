@@ -11,7 +11,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::book::{Book, StoredCampaign, history::History, keys::campaign_key};
+use crate::book::{Book, StoredCampaign, history::SpendHistory, keys::campaign_key};
 
 /// Owners appear as the hashes of their names.
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl Book {
     }
 
     /// Lists a campaign for all owners in its history.
-    pub(super) fn list_history(&mut self, history: &History) {
+    pub(super) fn list_history(&mut self, history: &SpendHistory) {
         self.list_owners(history.name(), history.owners());
     }
 

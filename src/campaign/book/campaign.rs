@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use crate::{
     book::{
         allowance::{Allowance, TokenState},
-        heard::groups::Heard,
+        cap_plays::groups::CapPlays,
         history::Tally,
         late::LateReserve,
         ledger::Ledger,
@@ -13,7 +13,8 @@ use crate::{
         request::{Asked, Known},
     },
     proto::{
-        self, Author, Bar, Control, Counters, CutReserve, Operation, Request, Spec, State, TokenTerms, TrackPlays,
+        self, Author, Control, Counters, CutReserve, Operation, Request, Restriction, Spec, State, TokenTerms,
+        TrackPlays,
     },
 };
 
@@ -70,12 +71,12 @@ pub struct CampaignState {
     /// Closed allowances that are still kept, by number.
     pub closed: BTreeMap<u32, Arc<Allowance>>,
     /// The recent plays of each listener, if the campaign has a frequency cap.
-    pub heard: Heard,
+    pub cap_plays: CapPlays,
     /// The recent plays of its tracks, sorted by track and surface.
     pub tracks: Vec<TrackPlays>,
     /// Its tracks that it must not promote, sorted by track. See [`CampaignState::promotable_tracks`].
-    pub bars: Arc<[Bar]>,
-    /// What the directory keeps a carrier from promoting, as far as its log knows. It is `None` if that is nothing.
+    pub restrictions: Arc<[Restriction]>,
+    /// What the directory keeps an opt-in part from promoting, as far as its log knows. It is `None` if that is nothing.
     pub stops: Option<Arc<proto::Stops>>,
     /// The owner and the daily cap of its allowances, oldest first.
     pub(super) token_terms: Vec<TokenTerms>,
@@ -153,7 +154,7 @@ impl CampaignState {
 
     /// Returns whether it has neither allowances nor recorded plays.
     pub(super) fn can_be_packed(&self) -> bool {
-        self.open.is_empty() && self.closed.is_empty() && self.heard.is_empty()
+        self.open.is_empty() && self.closed.is_empty() && self.cap_plays.is_empty()
     }
 
     /// Whether no token can be granted any more: less than one delivery is free, and no allowance is open.
@@ -166,12 +167,12 @@ impl CampaignState {
     pub fn awaits_outcome(&self, number: u32, sequence: u32) -> bool {
         let Some(allowance) = self.open.get(&number) else { return number >= self.next_allowance };
         let marks = allowance.marks(sequence);
-        !marks.is_heard() && marks.state == TokenState::Outstanding && !allowance.has_capped_claim(sequence)
+        !marks.is_played() && marks.state == TokenState::Outstanding && !allowance.has_capped_claim(sequence)
     }
 
     /// Returns the time from which the purge age counts. It is when the campaign was ended, or else the end of its
     /// flight, plus its longest late window. It is never before the end of a token's window, and never comes for a
-    /// carrier that awaits its next month.
+    /// opt-in part that awaits its next month.
     pub fn over_since_ms(&self) -> u64 {
         if self.spec.next_month().is_some() {
             return TIME_MAX_MS;
@@ -187,7 +188,7 @@ impl CampaignState {
 
     /// Returns when recorded plays are forgotten next, or `None` if there are none.
     pub(super) fn forgets_listeners_ms(&self) -> Option<u64> {
-        self.heard.forgets_ms(self.spec.frequency_window_ms)
+        self.cap_plays.forgets_ms(self.spec.frequency_window_ms)
     }
 
     /// Restarts the spending plan from the current time and the money settled so far.
@@ -286,7 +287,7 @@ impl CampaignState {
             journal: None,
             cut_reserves: self.cut_reserves.clone(),
             spares_ledger: self.spares_ledger,
-            bars: self.bars.to_vec(),
+            restrictions: self.restrictions.to_vec(),
             stops: self.stops.as_deref().cloned(),
         }
     }

@@ -6,7 +6,7 @@ use crate::{
         archive::{CampaignId, Records},
         feed::Feed,
         histories,
-        history::History,
+        history::SpendHistory,
         keys::campaign_key,
         ledger::Totals,
         limits::*,
@@ -39,7 +39,7 @@ impl Book {
             if !self.is_restoring() {
                 self.check_cut_reserves(state)?;
             }
-            self.check_listed(state.key, history.iter().flat_map(History::owners).chain([&*state.spec.owner]))?;
+            self.check_listed(state.key, history.iter().flat_map(SpendHistory::owners).chain([&*state.spec.owner]))?;
             if self.by_key.get(&state.key) != Some(&at) {
                 return Err(format!("campaign {name}: its key points elsewhere"));
             }
@@ -47,9 +47,9 @@ impl Book {
             found[1] += state.open.len();
             found[2] += state.closed.len();
             found[3] += usize::from(self.purges.contains(&(state.over_since_ms(), state.key)));
-            found[4] += usize::from(!state.heard.is_empty());
+            found[4] += usize::from(!state.cap_plays.is_empty());
             found[5] += usize::from(state.removal().is_some_and(|removal| self.removals.contains(&removal)));
-            found[6] += usize::from(state.carrier_due().is_some_and(|due| self.carriers_due.contains(&due)));
+            found[6] += usize::from(state.opt_in_part_due().is_some_and(|due| self.opt_in_parts_due.contains(&due)));
         }
         let indexed = [
             self.by_key.len(),
@@ -58,7 +58,7 @@ impl Book {
             self.purges.len(),
             self.listener_expiries.len(),
             self.removals.len(),
-            self.carriers_due.len(),
+            self.opt_in_parts_due.len(),
         ];
         if found != indexed || self.by_name.len() != found[0] || found[0] + self.free_slots.len() != self.slots.len() {
             return Err(format!("indexes hold {indexed:?} entries, not {found:?}"));
@@ -82,7 +82,7 @@ impl Book {
         self.check_accounts()?;
         self.check_register()?;
         self.check_former_tracks()?;
-        self.check_bars()?;
+        self.check_restrictions()?;
         self.check_owners()?;
         self.check_deleted()
     }
@@ -107,7 +107,7 @@ impl Book {
     }
 
     /// Checks the history of a removed campaign, and returns it.
-    pub(super) fn check_removed(&self, id: CampaignId) -> Result<History, String> {
+    pub(super) fn check_removed(&self, id: CampaignId) -> Result<SpendHistory, String> {
         let checked = removed_history(id, &self.archive.records(id)).and_then(|history| {
             let is_assigned = (1..self.next_incarnation).contains(&id.1);
             if is_assigned { Ok(history) } else { Err("its incarnation has not been assigned yet".into()) }
@@ -131,7 +131,7 @@ impl Book {
     }
 
     /// Checks one campaign and its entries in the indexes. Returns its history, if it has one.
-    pub(super) fn check_campaign(&self, state: &CampaignState) -> Result<Option<History>, String> {
+    pub(super) fn check_campaign(&self, state: &CampaignState) -> Result<Option<SpendHistory>, String> {
         let checked = state.check().and_then(|()| self.check_indexed(state));
         let checked = checked.and_then(|()| state.check_history(&self.archive.records(state.id())));
         checked.map_err(|broken| format!("campaign {}: {broken}", state.spec.name))
@@ -159,7 +159,7 @@ impl Book {
 }
 
 /// Checks the history of a removed campaign by itself, and returns it.
-pub(super) fn removed_history(id: CampaignId, records: &Records) -> Result<History, String> {
+pub(super) fn removed_history(id: CampaignId, records: &Records) -> Result<SpendHistory, String> {
     let history = histories::read(None, records)?;
     OptInLog::of(records)?;
     history.check()?;
@@ -171,7 +171,7 @@ pub(super) fn removed_history(id: CampaignId, records: &Records) -> Result<Histo
 
 impl CampaignState {
     /// Checks that these records can be read and add up to the ledger. Returns their history, unless they are empty.
-    pub(super) fn check_history(&self, records: &Records) -> Result<Option<History>, String> {
+    pub(super) fn check_history(&self, records: &Records) -> Result<Option<SpendHistory>, String> {
         if records.is_empty() {
             return Ok(None);
         }
@@ -182,7 +182,7 @@ impl CampaignState {
 
     /// Checks the invariants that concern only this campaign.
     pub(super) fn check(&self) -> Result<(), String> {
-        self.heard.check()?;
+        self.cap_plays.check()?;
         let mut outstanding = 0_u64;
         let mut open_micros = 0_u64;
         for (number, allowance) in self.open.iter().chain(&self.closed) {
@@ -204,7 +204,7 @@ impl CampaignState {
             (self.open.values().all(|allowance| allowance.is_open()), "open allowances are open"),
             (!self.closed.values().any(|allowance| allowance.is_open()), "closed allowances are closed"),
             (self.ledger.holds(), "settled + open <= budget"),
-            (self.has_sound_bars(), "bars are sorted and belong to its tracks"),
+            (self.has_sound_restrictions(), "bars are sorted and belong to its tracks"),
             (counters.credited_micros <= self.ledger.settled_micros(), "only billed money is credited"),
             (counters.reversed.max(counters.billed_late) <= counters.billed, "late and reversed plays are billed"),
             (self.ledger.open_micros() == open_micros, "the reserved money equals that of the open allowances"),

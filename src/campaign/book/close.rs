@@ -16,7 +16,7 @@ impl Book {
         self.final_ledgers.expire(now_ms, close.purge_after_ms, &mut self.changes);
         let forgotten = self.removed.expire(now_ms, close.purge_after_ms, &mut self.archive);
         self.unlist_unused(forgotten);
-        self.renew_carriers();
+        self.renew_opt_in_parts();
         self.archive.encode_idle(now_ms);
 
         let mut closed = 0;
@@ -139,7 +139,7 @@ impl Book {
         for at in 0..self.slots.len() as u32 {
             if self.slots[at as usize].is_some() {
                 self.move_back(at, now_ms);
-                self.move_carrier_back(at, now_ms);
+                self.move_opt_in_part_back(at, now_ms);
             }
         }
         self.deletions.move_back(now_ms);
@@ -152,7 +152,7 @@ impl Book {
     fn move_back(&mut self, at: u32, now_ms: u64) {
         let state = self.state(at);
         let key = state.key;
-        let latest_ms = state.ended_ms.max(state.plan_from_ms).max(state.heard.latest_ms().unwrap_or(0));
+        let latest_ms = state.ended_ms.max(state.plan_from_ms).max(state.cap_plays.latest_ms().unwrap_or(0));
         if latest_ms.max(state.plan_stopped_ms) > now_ms || state.has_terms_after(now_ms) {
             let mut pages = Vec::new();
             self.change_indexed(at, |state| {
@@ -160,10 +160,10 @@ impl Book {
                 state.plan_from_ms = state.plan_from_ms.min(now_ms.max(1));
                 state.plan_stopped_ms = state.plan_stopped_ms.min(now_ms.max(1));
                 state.move_terms_back(now_ms);
-                pages = state.heard.move_back(now_ms);
+                pages = state.cap_plays.move_back(now_ms);
             });
             self.mark(at, Part::Ledger);
-            pages.into_iter().for_each(|page| self.mark_heard(at, page));
+            pages.into_iter().for_each(|page| self.mark_cap_plays(at, page));
         }
         let state = self.state(at);
         let ahead: Vec<u32> = state

@@ -139,9 +139,9 @@ pub struct Reported {
     pub sequence: u32,
     /// The hash of its listener.
     pub listener: u64,
-    /// The page of [`CampaignState::heard`](super::CampaignState::heard) in which the play now counts. `None` means
+    /// The page of [`CampaignState::cap_plays`](super::CampaignState::cap_plays) in which the play now counts. `None` means
     /// that the token was released.
-    pub heard: Option<u16>,
+    pub cap_plays: Option<u16>,
 }
 
 impl Effects {

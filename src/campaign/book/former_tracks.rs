@@ -14,7 +14,7 @@ use crate::{
         archive::{Archive, CHECKED, Key},
         day::DAY_MS,
         keys::track_key,
-        limits::CARRIER_KEPT_MS,
+        limits::OPT_IN_PART_KEPT_MS,
     },
     proto::{Campaign, FormerTrack, JournalEntry, RegisterChange, Track, journal_entry::Entry},
 };
@@ -73,7 +73,7 @@ impl Book {
     }
 
     fn add_former_track(&mut self, month: u32, track: &Track, tracks_max: u64) {
-        let expired_before = self.shard_time_ms.saturating_sub(CARRIER_KEPT_MS) / DAY_MS;
+        let expired_before = self.shard_time_ms.saturating_sub(OPT_IN_PART_KEPT_MS) / DAY_MS;
         for _ in 0..REMOVED_MAX {
             let is_full = self.is_full_of_former_tracks(tracks_max);
             let oldest = self.former_tracks.first().copied();

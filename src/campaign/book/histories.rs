@@ -11,14 +11,14 @@ use crate::{
         archive::{CHECKED, CampaignId, Records, Section},
         day::DAY_MS,
         history::{
-            Dimension, History, Tally,
+            Dimension, SpendHistory, Tally,
             buckets::{Buckets, Count},
             period,
             recent::{Entry, Recent, add_to_past, fold_days},
             rows::{OTHER, RowKey, Rows},
         },
         keys::{TRACK_MASK, campaign_key, track_key},
-        limits::{CARRIER_KEPT_MS, CHANGE_LOG_BYTES_MAX, PERIOD_TRACK_IDS_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
+        limits::{CHANGE_LOG_BYTES_MAX, OPT_IN_PART_KEPT_MS, PERIOD_TRACK_IDS_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
     },
     proto::{
         Caller, Campaign, Change, ChangeLog, FieldChange, OptInLog, Outcome, PastHistory, Plan, RecentHistory, Spec,
@@ -45,14 +45,14 @@ pub struct StoredHistory {
 
 impl StoredHistory {
     /// Decodes the history. The second result is the campaign's complete state, unless it was removed.
-    pub fn read(&self) -> (History, Option<Arc<CampaignState>>) {
+    pub fn read(&self) -> (SpendHistory, Option<Arc<CampaignState>>) {
         let state = self.state();
         (read(state.as_deref(), &self.records).expect(CHECKED), state)
     }
 
     /// Like [`Self::read`], but the history may lack the campaign's tracks. Copying their ids would be much of the work of
     /// a report that names no track.
-    pub fn read_without_tracks(&self) -> (History, Option<Arc<CampaignState>>) {
+    pub fn read_without_tracks(&self) -> (SpendHistory, Option<Arc<CampaignState>>) {
         let state = self.state();
         let present = state.as_deref().map(CampaignState::to_proto_without_tracks);
         (read_with(present, &self.records).expect(CHECKED), state)
@@ -63,7 +63,7 @@ impl StoredHistory {
         self.state().map_or_else(|| removed(&self.records).expect(CHECKED), |state| state.to_proto())
     }
 
-    /// The log of a carrier as of this time.
+    /// The log of an opt-in part as of this time.
     pub fn opt_in_log(&self, now_ms: u64) -> OptInLog {
         let mut log = OptInLog::of(&self.records).expect(CHECKED);
         if let Some(state) = self.state() {
@@ -72,7 +72,7 @@ impl StoredHistory {
         log
     }
 
-    /// The size of a carrier's log.
+    /// The size of an opt-in part's log.
     pub fn opt_in_log_bytes(&self) -> usize {
         self.records.decode::<ChangeLog>(Section::Changes).expect(CHECKED).opt_ins.len()
     }
@@ -89,11 +89,11 @@ impl StoredHistory {
 }
 
 /// Decodes the history of a campaign. Without a `state`, the records must belong to a removed campaign.
-pub(super) fn read(state: Option<&CampaignState>, records: &Records) -> Result<History, String> {
+pub(super) fn read(state: Option<&CampaignState>, records: &Records) -> Result<SpendHistory, String> {
     read_with(state.map(CampaignState::to_proto), records)
 }
 
-fn read_with(present: Option<Campaign>, records: &Records) -> Result<History, String> {
+fn read_with(present: Option<Campaign>, records: &Records) -> Result<SpendHistory, String> {
     let mut past: PastHistory = records.decode(Section::Past)?;
     let campaign = match (present, past.removed.take()) {
         (Some(present), None) => present,
@@ -101,7 +101,7 @@ fn read_with(present: Option<Campaign>, records: &Records) -> Result<History, St
         _ => return Err("its history must have its final state exactly if it was removed".into()),
     };
     let ChangeLog { changes, .. } = records.decode(Section::Changes)?;
-    History::new(campaign, past, records.recent()?, changes, records.periods.clone())
+    SpendHistory::new(campaign, past, records.recent()?, changes, records.periods.clone())
 }
 
 /// The last state of a removed campaign.
@@ -207,8 +207,9 @@ impl Book {
         let added = self.archive.recent_mut(id).map(|recent| (recent.add(owner, entry), recent.pending.is_full()));
         match (added, begins_ms) {
             (Some((Some(older), _)), _) => {
-                // A carrier has no last day, so its oldest days are folded into one row.
-                let horizon_ms = state.spec.opt_in.as_ref().map(|_| self.shard_time_ms.saturating_sub(CARRIER_KEPT_MS));
+                // An opt-in part has no last day, so its oldest days are folded into one row.
+                let horizon_ms =
+                    state.spec.opt_in.as_ref().map(|_| self.shard_time_ms.saturating_sub(OPT_IN_PART_KEPT_MS));
                 self.change_past(id, |past| {
                     add_to_past(past, &older, entry.hour).expect(CHECKED);
                     if let Some(horizon_ms) = horizon_ms {
@@ -363,7 +364,7 @@ impl Book {
             spec: Some(spec),
             deleted_ms,
             requests: Vec::new(),
-            bars: Vec::new(),
+            restrictions: Vec::new(),
             stops: None,
             ..state.to_proto()
         };

@@ -43,12 +43,12 @@ use crate::{
     proto::{Campaign, Change, PastHistory, Plan},
 };
 
-/// The day whose row has the sum of a carrier's days that are no longer kept one by one.
+/// The day whose row has the sum of an opt-in part's days that are no longer kept one by one.
 pub const FOLDED_DAY: u32 = 0;
 
 /// The history of one campaign, which may have been removed.
 #[derive(Debug, Clone)]
-pub struct History {
+pub struct SpendHistory {
     /// The campaign with its settings and its ledger. `deleted_ms` is set if it was removed.
     pub campaign: Campaign,
     /// The outcomes from before the history began.
@@ -95,7 +95,7 @@ pub enum Member {
     Other,
 }
 
-impl History {
+impl SpendHistory {
     /// Combines a campaign with its records. A campaign without `recent` has no history yet, so all its outcomes are in
     /// the opening row.
     pub(crate) fn new(

@@ -88,12 +88,12 @@ pub const ACCOUNTS_PER_SHARD_MAX: usize = 250_000;
 pub const ACCOUNT_ENTRIES_MAX: usize = 100_000;
 /// Bytes of each text of an adjustment.
 pub const ADJUSTMENT_TEXT_BYTES_MAX: usize = 200;
-/// Tracks of a carrier in one month.
-pub const CARRIER_TRACKS_MAX: usize = 500;
-/// How long a carrier remembers single days, former tracks and the times of its tracks. The history of a removed
+/// Tracks of an opt-in part in one month.
+pub const OPT_IN_PART_TRACKS_MAX: usize = 500;
+/// How long an opt-in part remembers single days, former tracks and the times of its tracks. The history of a removed
 /// campaign lasts as long with the default purge age.
-pub const CARRIER_KEPT_MS: u64 = HISTORY_KEPT_MS + 90 * 24 * 3_600_000;
-/// A carrier whose log has more bytes can only lose tracks. Replacing all of them every month needs half as many.
+pub const OPT_IN_PART_KEPT_MS: u64 = HISTORY_KEPT_MS + 90 * 24 * 3_600_000;
+/// An opt-in part whose log has more bytes can only lose tracks. Replacing all of them every month needs half as many.
 pub const OPT_IN_LOG_BYTES_MAX: usize = 2 << 20;
 /// Owners with a fence of their own. A change of an opt-in must begin again if as many others have begun meanwhile.
 pub const OPT_IN_FENCES_MAX: usize = 64;

@@ -6,7 +6,7 @@ use crate::{
 };
 
 impl Plan {
-    /// The plan that a campaign follows now. It has none unless it is active, and a carrier never has one.
+    /// The plan that a campaign follows now. It has none unless it is active, and an opt-in part never has one.
     pub fn of(campaign: &Campaign) -> Option<Self> {
         let spec = campaign.spec.as_ref().filter(|spec| campaign.state() == State::Active && spec.opt_in.is_none())?;
         let from_ms = starts_ms(campaign.plan_from_ms, spec.start_ms, spec.end_ms);

@@ -9,7 +9,7 @@
 //! | 5, campaign, incarnation, number | `Allowance` |
 //! | 6, campaign, incarnation | `Deletion`, from feature level 2 on |
 //! | 7, campaign, incarnation, number | `Allowance` of a deleted campaign, beside its `Deletion` |
-//! | 8, campaign, page | `HeardGroup`, from feature level 3 on |
+//! | 8, campaign, page | `CapPlayGroup`, from feature level 3 on |
 //! | 9, campaign | `Campaign` with a final ledger, from feature level 3 on |
 //! | 10, campaign, incarnation, part | A record of a history, from feature level 4 on |
 //! | 10, campaign, incarnation, 4, span | `PeriodHistory`, from feature level 5 on |
@@ -38,10 +38,10 @@ use crate::{
     book::{
         Book, CampaignState, StoredCampaign,
         allowance::Allowance,
+        cap_plays,
+        cap_plays::groups::CapPlays,
         delete::{DeletedCampaign, DeletionKey},
         expiring::Expiring as _,
-        heard,
-        heard::groups::Heard,
     },
     proto,
     proto::ShardMeta,
@@ -60,7 +60,7 @@ pub(super) const CONTROL: u8 = 4;
 pub(super) const ALLOWANCE: u8 = 5;
 pub(super) const DELETION: u8 = 6;
 pub(super) const DELETED_ALLOWANCE: u8 = 7;
-pub(super) const HEARD: u8 = 8;
+pub(super) const CAP_PLAYS: u8 = 8;
 pub(super) const FINAL_LEDGER: u8 = 9;
 pub(super) const HISTORY: u8 = 10;
 pub(super) const TAIL: u8 = 11;
@@ -105,7 +105,7 @@ pub(super) struct DirtyCampaign {
     control: bool,
     allowances: Vec<u32>,
     /// Pages of plays.
-    heard: BTreeSet<u16>,
+    cap_plays: BTreeSet<u16>,
 }
 
 impl DirtyCampaign {
@@ -119,8 +119,8 @@ impl DirtyCampaign {
             let allowance = state.open.get(number).or_else(|| state.closed.get(number))?;
             Some(allowance_record(ALLOWANCE, (state.key, state.incarnation), allowance))
         });
-        let heard = |page: &u16| heard_record(campaign.whole()?, *page);
-        parts.chain(allowances).chain(self.heard.iter().filter_map(heard))
+        let cap_plays = |page: &u16| cap_play_record(campaign.whole()?, *page);
+        parts.chain(allowances).chain(self.cap_plays.iter().filter_map(cap_plays))
     }
 }
 
@@ -137,15 +137,15 @@ impl Changes {
         for number in state.closed.keys() {
             self.remove_allowance(state.key, state.incarnation, *number);
         }
-        self.remove_heard(state.key, &state.heard);
+        self.remove_cap_plays(state.key, &state.cap_plays);
     }
 
-    pub(super) fn remove_heard(&mut self, campaign: u64, heard: &Heard) {
-        heard.pages().for_each(|(page, _)| self.remove_heard_page(campaign, page));
+    pub(super) fn remove_cap_plays(&mut self, campaign: u64, cap_plays: &CapPlays) {
+        cap_plays.pages().for_each(|(page, _)| self.remove_cap_play_page(campaign, page));
     }
 
-    pub(super) fn remove_heard_page(&mut self, campaign: u64, page: u16) {
-        self.removed.insert(heard_record_key(campaign, page));
+    pub(super) fn remove_cap_play_page(&mut self, campaign: u64, page: u16) {
+        self.removed.insert(cap_play_record_key(campaign, page));
     }
 
     pub(super) fn remove_allowance(&mut self, campaign: u64, incarnation: u32, number: u32) {
@@ -198,8 +198,8 @@ impl Book {
     }
 
     /// Marks a page of a campaign's plays as changed.
-    pub(super) fn mark_heard(&mut self, at: u32, page: u16) {
-        self.dirty(at).heard.insert(page);
+    pub(super) fn mark_cap_plays(&mut self, at: u32, page: u16) {
+        self.dirty(at).cap_plays.insert(page);
     }
 
     fn dirty(&mut self, at: u32) -> &mut DirtyCampaign {
@@ -277,9 +277,9 @@ impl Book {
             });
             parts.chain(allowances)
         });
-        let heard = std::iter::once(capped).flat_map(|mut campaigns| {
+        let cap_plays = std::iter::once(capped).flat_map(|mut campaigns| {
             campaigns.sort_unstable_by_key(|state| state.key);
-            campaigns.into_iter().flat_map(heard_records)
+            campaigns.into_iter().flat_map(cap_play_records)
         });
         let final_ledgers: Vec<Arc<proto::Campaign>> = self.final_ledgers.iter().cloned().collect();
         let final_ledgers = final_ledgers.into_iter().map(|campaign| final_ledger_record(&campaign));
@@ -287,7 +287,7 @@ impl Book {
             .chain(records)
             .chain(deletions)
             .chain(deleted_allowances)
-            .chain(heard)
+            .chain(cap_plays)
             .chain(final_ledgers)
             .chain(self.archive.snapshot())
     }
@@ -391,14 +391,14 @@ fn final_ledger_record(campaign: &proto::Campaign) -> Record {
     Record { key: campaign_record_key(FINAL_LEDGER, campaign.key), value: campaign.encode_to_vec() }
 }
 
-fn heard_record(state: &CampaignState, page: u16) -> Option<Record> {
-    let value = heard::to_proto(state.heard.page(page)?, state.heard.page_bits()).encode_to_vec();
-    Some(Record { key: heard_record_key(state.key, page), value })
+fn cap_play_record(state: &CampaignState, page: u16) -> Option<Record> {
+    let value = cap_plays::to_proto(state.cap_plays.page(page)?, state.cap_plays.page_bits()).encode_to_vec();
+    Some(Record { key: cap_play_record_key(state.key, page), value })
 }
 
-fn heard_records(state: Arc<CampaignState>) -> impl Iterator<Item = Record> + Send {
-    let pages: Vec<u16> = state.heard.pages().map(|(page, _)| page).collect();
-    pages.into_iter().filter_map(move |page| heard_record(&state, page))
+fn cap_play_records(state: Arc<CampaignState>) -> impl Iterator<Item = Record> + Send {
+    let pages: Vec<u16> = state.cap_plays.pages().map(|(page, _)| page).collect();
+    pages.into_iter().filter_map(move |page| cap_play_record(&state, page))
 }
 
 fn campaign_record_key(kind: u8, campaign: u64) -> Vec<u8> {
@@ -413,6 +413,6 @@ pub(super) fn deletion_record_key((campaign, incarnation): DeletionKey) -> Vec<u
     [&[DELETION], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes()].concat()
 }
 
-fn heard_record_key(campaign: u64, page: u16) -> Vec<u8> {
-    [&[HEARD], &campaign.to_be_bytes()[..], &page.to_be_bytes()].concat()
+fn cap_play_record_key(campaign: u64, page: u16) -> Vec<u8> {
+    [&[CAP_PLAYS], &campaign.to_be_bytes()[..], &page.to_be_bytes()].concat()
 }

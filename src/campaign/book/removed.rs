@@ -97,7 +97,7 @@ impl RemovedHistories {
     }
 }
 
-/// A carrier counts as billed, because a royalty system needs its log.
+/// An opt-in part counts as billed, because a royalty system needs its log.
 fn is_billed(removed: &Campaign) -> bool {
     removed.settled_micros > 0 || removed.spec.as_ref().is_some_and(|spec| spec.opt_in.is_some())
 }

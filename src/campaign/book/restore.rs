@@ -13,18 +13,17 @@ use crate::{
         Book, CampaignState, accounts,
         allowance::Allowance,
         archive::{self, Archive},
+        cap_plays::{self, groups::CapPlays},
         delete::{DeletedCampaign, DeletionKey},
         feed::Feed,
-        former_tracks,
-        heard::{self, groups::Heard},
-        journal,
+        former_tracks, journal,
         keys::campaign_key,
         late::LateReserve,
         ledger::Ledger,
         limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
         records::{
-            ACCOUNT, ALLOWANCE, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT, FORMER_TRACK, HEARD,
-            HISTORY, JOURNAL, LEDGER, META, REGISTER, SETTINGS, STATEMENT, TAIL, allowance_record_key,
+            ACCOUNT, ALLOWANCE, CAP_PLAYS, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT,
+            FORMER_TRACK, HISTORY, JOURNAL, LEDGER, META, REGISTER, SETTINGS, STATEMENT, TAIL, allowance_record_key,
             deletion_record_key,
         },
         register::Register,
@@ -83,7 +82,7 @@ struct Reader {
 
 impl Reader {
     fn read(&mut self, record: Record) -> Result<(), String> {
-        if let [SETTINGS | LEDGER | CONTROL | ALLOWANCE | HEARD, id @ ..] = &record.key[..] {
+        if let [SETTINGS | LEDGER | CONTROL | ALLOWANCE | CAP_PLAYS, id @ ..] = &record.key[..] {
             let campaign = id.first_chunk().ok_or_else(|| record_error(&record, WRONG_LENGTH))?;
             self.of_campaigns.push((u64::from_be_bytes(*campaign), record));
             return Ok(());
@@ -231,7 +230,7 @@ impl Parts {
                 let allowances = if allowance.is_open() { &mut state.open } else { &mut state.closed };
                 allowances.insert(allowance.number, Arc::new(allowance));
             }
-            _ => heard::load(&mut self.state()?.heard, heard_page(id)?, decode(&record.value)?)?,
+            _ => cap_plays::load(&mut self.state()?.cap_plays, cap_play_page(id)?, decode(&record.value)?)?,
         }
         Ok(())
     }
@@ -284,9 +283,9 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         control: None,
         open: BTreeMap::new(),
         closed: BTreeMap::new(),
-        heard: Heard::default(),
+        cap_plays: CapPlays::default(),
         tracks: record.tracks,
-        bars: if record.bars.is_empty() { Arc::default() } else { record.bars.into() },
+        restrictions: if record.restrictions.is_empty() { Arc::default() } else { record.restrictions.into() },
         stops: record.stops.map(Arc::new),
         token_terms: record.token_terms,
         skipped_from: record.skipped_from,
@@ -316,7 +315,7 @@ fn record_error(record: &Record, reason: &str) -> String {
     format!("record {key}: {reason}")
 }
 
-fn heard_page(id: &[u8]) -> Result<u16, String> {
+fn cap_play_page(id: &[u8]) -> Result<u16, String> {
     let (campaign, page) = id.split_last_chunk::<2>().ok_or(WRONG_LENGTH)?;
     campaign_id(campaign).map(|_| u16::from_be_bytes(*page))
 }

@@ -64,10 +64,10 @@ impl StoredCampaign {
     }
 
     /// Whether it carries a part of an opt-in.
-    pub fn is_carrier(&self) -> bool {
+    pub fn is_opt_in_part(&self) -> bool {
         match &self.0 {
             Form::Whole(state) => state.spec.opt_in.is_some(),
-            Form::Packed(packed) => packed.decode::<CarrierHead>(Part::Settings).expect(OWN_BYTES).opt_in.is_some(),
+            Form::Packed(packed) => packed.decode::<OptInPartHead>(Part::Settings).expect(OWN_BYTES).opt_in.is_some(),
         }
     }
 
@@ -131,9 +131,9 @@ struct SpecHead {
     labels: BTreeMap<String, String>,
 }
 
-/// The field of [`Spec`] that marks a carrier, without its content.
+/// The field of [`Spec`] that marks an opt-in part, without its content.
 #[derive(Message)]
-struct CarrierHead {
+struct OptInPartHead {
     #[prost(message, optional, tag = "25")]
     opt_in: Option<()>,
 }

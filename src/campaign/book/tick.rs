@@ -197,7 +197,7 @@ impl Book {
         self.mark(at, Part::Control);
     }
 
-    /// Raises a carrier's count of displaced tracks to this total. The rise counts for the current hour and day.
+    /// Raises an opt-in part's count of displaced tracks to this total. The rise counts for the current hour and day.
     fn count_displaced(&mut self, at: u32, total: u64, now_ms: u64) {
         let state = self.state(at);
         let added = total.saturating_sub(state.counters.displaced).min(DISPLACED_AT_ONCE_MAX);

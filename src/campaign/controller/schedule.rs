@@ -36,9 +36,9 @@ const FOLLOWER_LOOKAHEAD_MS: u64 = 3_000;
 /// A follower without an allowance repeats its request after this many ticks, as long as the leader has tokens.
 const TICKS_BETWEEN_REQUESTS: u64 = 2;
 /// The opportunities for whose time a due step may wait.
-const PATIENT_OPPORTUNITIES: u64 = 4;
-/// The longest patience of a cell for which a claim or another node waits.
-const URGENT_PATIENCE_MS: u64 = 500;
+const DELAY_OPPORTUNITIES: u64 = 4;
+/// The longest delay of a cell for which a claim or another node waits.
+const URGENT_DELAY_MAX_MS: u64 = 500;
 
 /// One moment, read from both clocks of a node.
 #[derive(Clone, Copy, Debug)]
@@ -135,10 +135,10 @@ impl Cadence {
 
     /// How long a due step may wait if a node cannot make all steps at once, as at midnight. That is the time in which
     /// the cell usually gets a few opportunities, so each waiting cell loses about the same number.
-    pub fn patience_ms(self, monotonic_ms: u64, backlog: Backlog) -> u64 {
+    pub fn delay_max_ms(self, monotonic_ms: u64, backlog: Backlog) -> u64 {
         let since_step_ms = monotonic_ms.saturating_sub(self.last_step_ms).checked_div(backlog.opportunities);
         let between_ms = (self.interval_ms / step_threshold(self.learned)).min(since_step_ms.unwrap_or(u64::MAX));
-        (PATIENT_OPPORTUNITIES * between_ms).min(if backlog.is_urgent { URGENT_PATIENCE_MS } else { u64::MAX })
+        (DELAY_OPPORTUNITIES * between_ms).min(if backlog.is_urgent { URGENT_DELAY_MAX_MS } else { u64::MAX })
     }
 }
 

@@ -77,7 +77,7 @@ pub struct Request<'a> {
     pub listener: u64,
     /// The surface.
     pub surface: &'a str,
-    /// The key under which [`Counts::add_outcomes`] gets the outcomes of that surface.
+    /// The key under which [`ForecastCounts::add_outcomes`] gets the outcomes of that surface.
     pub slot: u32,
     /// The two letters of the market.
     pub market: [u8; 2],
@@ -102,7 +102,7 @@ pub(super) fn draw(seed: u64, salt: u64) -> f32 {
 }
 
 /// The weight with which a request with this many candidates is counted, or `None` if it is left out. `thinning` is that
-/// of [`Counts::thinning`], and `seed` is random.
+/// of [`ForecastCounts::thinning`], and `seed` is random.
 #[inline]
 pub fn request_weight(candidates: usize, thinning: f32, seed: u64) -> Option<f32> {
     let weight = (candidates as f32 / CANDIDATES_PER_REQUEST).max(1.0) * thinning;
@@ -243,7 +243,7 @@ fn sampled_size(sources: &BTreeMap<u64, CountedSource>) -> usize {
 }
 
 /// What one node has counted.
-pub struct Counts {
+pub struct ForecastCounts {
     traffic: CountedTraffic,
     table: Table,
     /// The `distinct_listeners` of the traffic, which are encoded only when it is read.
@@ -252,7 +252,7 @@ pub struct Counts {
     demand: f32,
 }
 
-impl Counts {
+impl ForecastCounts {
     /// Creates empty counts with room for this many rows.
     pub fn new(rows_max: usize) -> Self {
         Self {
@@ -263,7 +263,7 @@ impl Counts {
         }
     }
 
-    /// Continues stored counts, whose rows [`Counts::restore_rows`] adds. The time in between is not observed. The result
+    /// Continues stored counts, whose rows [`ForecastCounts::restore_rows`] adds. The time in between is not observed. The result
     /// is `None` if the counts have another form than this program's.
     pub fn restore(mut traffic: CountedTraffic, rows_max: usize, now_ms: u64) -> Option<Self> {
         let is_whole = [0, WINDOWS].contains(&traffic.windows.len())
@@ -274,7 +274,7 @@ impl Counts {
         is_whole.then(|| Self { traffic, table: Table::new(rows_max), listeners, demand: 0.0 })
     }
 
-    /// Adds rows from [`Counts::stored_rows`]. A smaller table prefers the frequent ones.
+    /// Adds rows from [`ForecastCounts::stored_rows`]. A smaller table prefers the frequent ones.
     pub fn restore_rows(&mut self, bytes: &[u8]) {
         let ageing = self.traffic.ageing();
         for mut row in bytes.as_chunks::<ROW_BYTES>().0.iter().map(Row::read) {

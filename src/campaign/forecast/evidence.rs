@@ -247,12 +247,12 @@ impl Evidence {
     }
 
     /// The windows of the whole cluster. `week` is the pattern of all markets.
-    pub(super) fn history(&self, now_ms: u64, week: &Shape) -> History {
+    pub(super) fn history(&self, now_ms: u64, week: &Shape) -> TrafficHistory {
         let windows = self.pooled_windows(week, self.replaces_lost_counts(now_ms, week));
         let observed_ms = self.observed_ms() as f64;
         let earlier = &windows[0];
         let later = windows[1].joined(&windows[2], 1.0);
-        let mut history = History { now_ms, observed_ms, ..History::default() };
+        let mut history = TrafficHistory { now_ms, observed_ms, ..TrafficHistory::default() };
         let weights: f64 = self.nodes.iter().map(|node| node.drift_weight).sum();
         if earlier.weight > 0.0 && later.weight > 0.0 {
             history.measured_lag_ms = earlier.lag_ms(&later);
@@ -262,7 +262,7 @@ impl Evidence {
             let sum: f64 = self.nodes.iter().map(|node| node.drift_per_ms * node.drift_weight).sum();
             history.track_drift_per_ms = (sum / weights.max(1.0)).max(0.0);
         }
-        History { windows, ..history }
+        TrafficHistory { windows, ..history }
     }
 }
 
@@ -306,7 +306,7 @@ fn mass(window: &CountedWindow, week: &Shape, strength: f64) -> f64 {
 
 /// The windows of the whole cluster, and how fast its traffic changes.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct TrafficHistory {
     now_ms: u64,
     observed_ms: f64,
     windows: [CountedWindow; WINDOWS],
@@ -336,7 +336,7 @@ pub(super) struct Level {
     pub(super) lag_ms: f64,
 }
 
-impl History {
+impl TrafficHistory {
     pub(super) fn period(&self, week: &Shape, start_ms: u64, end_ms: u64) -> Period {
         let start_ms = start_ms.max(self.now_ms);
         let length_ms = end_ms.saturating_sub(start_ms) as f64;

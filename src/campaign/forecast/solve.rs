@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use super::{
     campaign::{Bidder, Campaign, Market, Question},
-    evidence::{Evidence, History},
+    evidence::{Evidence, TrafficHistory},
     grid::{Curve, Reach, STEPS, TOP, at, boost_for, position},
     repeats::Listeners,
     replay::{Bid, Needs, Played, Replay},
@@ -191,7 +191,7 @@ fn throttle(wins: f32, due_wins: f32) -> f32 {
 /// share, such as the expected candidates and the sampled requests.
 pub(super) struct Solver<'a> {
     pub(super) market: &'a Market,
-    pub(super) history: History,
+    pub(super) history: TrafficHistory,
     pub(super) sources: Vec<Source<'a>>,
     pub(super) supplies: Vec<Supply>,
     pub(super) replay: Replay,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     campaign::{Bidder, Campaign, Market},
-    evidence::{Evidence, History, Period, TrackCounts},
+    evidence::{Evidence, Period, TrackCounts, TrafficHistory},
     grid::{Bands, Reach, at, position},
     row::{ORGANIC, WINDOWS},
 };
@@ -99,7 +99,12 @@ pub(super) struct Supply {
 
 impl Supply {
     /// The supply of each campaign of a market.
-    pub(super) fn of_all(evidence: &Evidence, history: &History, sources: &[Source], market: &Market) -> Vec<Self> {
+    pub(super) fn of_all(
+        evidence: &Evidence,
+        history: &TrafficHistory,
+        sources: &[Source],
+        market: &Market,
+    ) -> Vec<Self> {
         let mut holders: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
         for (number, campaign) in market.campaigns.iter().enumerate() {
             campaign.bidder.tracks.iter().for_each(|track| holders.entry(*track).or_default().push(number));
@@ -140,7 +145,7 @@ impl Supply {
         }
     }
 
-    fn of(evidence: &Evidence, history: &History, sources: &[Source], campaign: &Campaign) -> Self {
+    fn of(evidence: &Evidence, history: &TrafficHistory, sources: &[Source], campaign: &Campaign) -> Self {
         let bidder = &campaign.bidder;
         let period = history.period(&campaign.week, bidder.start_ms, bidder.end_ms);
         let rows = |track: u64| evidence.tracks.get(&track).map_or(&[][..], Vec::as_slice);

@@ -34,7 +34,7 @@ struct World {
     popularity: Vec<f64>,
     stream_shares: Vec<f64>,
     listeners: u64,
-    nodes: [Counts; 2],
+    nodes: [ForecastCounts; 2],
 }
 
 impl World {
@@ -48,7 +48,7 @@ impl World {
             popularity: (0..TRACKS).map(|track| (track as f64 + 30.0).powf(-0.7)).collect(),
             stream_shares: Vec::new(),
             listeners: 1 << 40,
-            nodes: [Counts::new(10_000), Counts::new(10_000)],
+            nodes: [ForecastCounts::new(10_000), ForecastCounts::new(10_000)],
         };
         world.stream_shares = (0..TRACKS).map(|_| STREAM_SHARE * (1.0 + 0.1 * world.normal())).collect();
         let outcomes = SurfaceOutcomes { offers: 1e4, claims: 1e4, streams: 6e3, skips: 4e3, ..Default::default() };
@@ -410,7 +410,7 @@ struct Nodes {
     surge: f64,
     due: f64,
     sent: usize,
-    counts: Vec<Counts>,
+    counts: Vec<ForecastCounts>,
 }
 
 impl Nodes {
@@ -424,7 +424,7 @@ impl Nodes {
             surge: 1.0,
             due: 0.0,
             sent: 0,
-            counts: (0..3).map(|_| Counts::new(10_000)).collect(),
+            counts: (0..3).map(|_| ForecastCounts::new(10_000)).collect(),
         };
         nodes.serve(age_ms);
         nodes
@@ -461,7 +461,7 @@ impl Nodes {
     }
 
     fn add(&mut self) {
-        self.counts.push(Counts::new(10_000));
+        self.counts.push(ForecastCounts::new(10_000));
     }
 
     fn decommission(&mut self) {
@@ -509,7 +509,7 @@ fn adding_removing_or_replacing_a_node_leaves_the_forecast_as_it_was() {
 #[test]
 fn a_new_node_stands_for_a_lost_one_but_a_busy_hour_is_not_taken_for_a_loss() {
     let mut nodes = Nodes::after(4 * DAY_MS);
-    nodes.counts[2] = Counts::new(10_000);
+    nodes.counts[2] = ForecastCounts::new(10_000);
     nodes.serve(DAY_MS);
     assert_near(nodes.forecast(), 1.0, 0.03);
 
@@ -556,7 +556,7 @@ fn the_interval_of_a_track_that_has_just_come_out_allows_for_its_unknown_start()
 
 #[test]
 fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_now() {
-    let mut counts = Counts::new(2_048);
+    let mut counts = ForecastCounts::new(2_048);
     let relevances = [1.0; 40];
     let organic = Organic::default();
     let frequent = |quarter: u64, number: u64| chance(quarter, number % 300);
@@ -584,7 +584,7 @@ fn after_a_year_of_one_off_tracks_a_full_table_has_the_tracks_that_are_frequent_
     assert_eq!(counts.row_count(), 2_048);
     assert!(counts.stored().sources.len() <= 128 && (0.1..0.5).contains(&counts.fill()), "{}", counts.fill());
 
-    let mut restored = Counts::restore(counts.stored(), 2_048, START_MS).expect("has this form");
+    let mut restored = ForecastCounts::restore(counts.stored(), 2_048, START_MS).expect("has this form");
     (0..PARTS).for_each(|part| restored.restore_rows(&counts.stored_rows(part)));
     let [rows, restored_rows] = [counts, restored].map(|counts| {
         let mut rows = CountedRows::default();
@@ -619,7 +619,7 @@ fn a_busy_node_counts_a_bounded_number_of_candidates_in_each_second() {
     let world = World::new(1, 0.0);
     let relevances = [1.0; CANDIDATES];
     let organic = Organic::new(SLATE, &relevances);
-    let mut counts = Counts::new(10_000);
+    let mut counts = ForecastCounts::new(10_000);
     let mut requests = 0;
     let mut counted = 0;
     let mut weights = 0.0;

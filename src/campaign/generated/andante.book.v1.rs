@@ -115,11 +115,11 @@ pub struct OptIn {
     #[prost(fixed64, tag = "4")]
     pub before_hash: u64,
     /// The tracks that were withdrawn while it was paused, sorted and unique. If they are opted in again during the pause,
-    /// they return to this carrier. Feature level 6.
+    /// they return to this opt-in part. Feature level 6.
     #[prost(string, repeated, tag = "5")]
     pub withdrawn: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// The tracks of a carrier from a month's start on. Feature level 5.
+/// The tracks of an opt-in part from a month's start on. Feature level 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NextMonth {
     /// The start of the month.
@@ -151,14 +151,14 @@ pub struct OptInTargets {
     #[prost(string, repeated, tag = "2")]
     pub surfaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// Which tracks a carrier had at which time. Feature level 5.
+/// Which tracks an opt-in part had at which time. Feature level 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OptInLog {
     /// The changes, oldest first.
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<OptInEntry>,
 }
-/// One change of what a carrier promotes. Feature level 5.
+/// One change of what an opt-in part promotes. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OptInEntry {
     /// When it took effect.
@@ -182,14 +182,14 @@ pub struct OptInEntry {
     /// The new markets and surfaces, if they have changed.
     #[prost(message, optional, tag = "7")]
     pub targets: ::core::option::Option<OptInTargets>,
-    /// The carrier's new state, if it has changed.
+    /// The opt-in part's new state, if it has changed.
     #[prost(enumeration = "State", tag = "8")]
     pub state: i32,
     /// What is stopped from now on, if that has changed. Feature level 6.
     #[prost(message, optional, tag = "9")]
     pub stops: ::core::option::Option<Stops>,
 }
-/// What a suspension, a block or the lack of a limit on listener cost keeps a carrier from promoting. Feature level 6.
+/// What a suspension, a block or the lack of a limit on listener cost keeps an opt-in part from promoting. Feature level 6.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Stops {
     /// Whether all its tracks are stopped.
@@ -354,13 +354,13 @@ pub mod command {
         FenceOptIn(super::OptInFence),
         /// Creates or changes campaigns that carry an opt-in. Feature level 5.
         #[prost(message, tag = "31")]
-        SetCarriers(super::SetCarriers),
+        SetOptInParts(super::SetOptInParts),
         /// Adds, changes and removes tracks of the register. Feature level 5.
         #[prost(message, tag = "20")]
         Register(super::RegisterChange),
         /// Sets the tracks that campaigns must not promote. Feature level 5.
         #[prost(message, tag = "21")]
-        SetBars(super::SetBars),
+        SetRestrictions(super::SetRestrictions),
         /// Changes an owner's account. Feature level 6.
         #[prost(message, tag = "32")]
         Account(super::AccountChange),
@@ -450,36 +450,36 @@ pub struct TrackChange {
     #[prost(bool, tag = "8")]
     pub removes: bool,
 }
-/// Replaces the bars of some campaigns. Each change raises the campaign's revision, and is entered in its change log and
+/// Replaces the restrictions of some campaigns. Each change raises the campaign's revision, and is entered in its change log and
 /// in the feed. Feature level 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetBars {
+pub struct SetRestrictions {
     /// The campaigns.
     #[prost(message, repeated, tag = "1")]
-    pub campaigns: ::prost::alloc::vec::Vec<CampaignBars>,
+    pub campaigns: ::prost::alloc::vec::Vec<CampaignRestrictions>,
     /// The proposer's time.
     #[prost(uint64, tag = "2")]
     pub now_ms: u64,
-    /// The stops of some carriers. A change raises the revision, and is entered only in the carrier's log. Feature level 6.
+    /// The stops of some opt-in parts. A change raises the revision, and is entered only in the opt-in part's log. Feature level 6.
     #[prost(message, repeated, tag = "3")]
-    pub carriers: ::prost::alloc::vec::Vec<CarrierStops>,
+    pub opt_in_parts: ::prost::alloc::vec::Vec<OptInPartStops>,
 }
-/// All stops of a carrier. Feature level 6.
+/// All stops of an opt-in part. Feature level 6.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CarrierStops {
-    /// The key of the carrier, which is the hash of its name.
+pub struct OptInPartStops {
+    /// The key of the opt-in part, which is the hash of its name.
     #[prost(uint64, tag = "1")]
     pub campaign: u64,
-    /// The incarnation of the carrier.
+    /// The incarnation of the opt-in part.
     #[prost(uint32, tag = "2")]
     pub incarnation: u32,
     /// The stops.
     #[prost(message, optional, tag = "3")]
     pub stops: ::core::option::Option<Stops>,
 }
-/// All bars of a campaign. They are ignored if it has another version, or has been ended or deleted. Feature level 5.
+/// All restrictions of a campaign. They are ignored if it has another version, or has been ended or deleted. Feature level 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CampaignBars {
+pub struct CampaignRestrictions {
     /// The key of the campaign, which is the hash of its name.
     #[prost(uint64, tag = "1")]
     pub campaign: u64,
@@ -489,18 +489,18 @@ pub struct CampaignBars {
     /// The revision of the campaign.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
-    /// The bars. Their times are ignored.
+    /// The restrictions. Their times are ignored.
     #[prost(message, repeated, tag = "4")]
-    pub bars: ::prost::alloc::vec::Vec<Bar>,
+    pub restrictions: ::prost::alloc::vec::Vec<Restriction>,
 }
 /// Keeps a campaign from promoting one of its tracks. Feature level 5.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Bar {
+pub struct Restriction {
     /// The id of the track.
     #[prost(string, tag = "1")]
     pub track: ::prost::alloc::string::String,
     /// Why the owner's terms forbid the track.
-    #[prost(enumeration = "BarCause", tag = "2")]
+    #[prost(enumeration = "RestrictionCause", tag = "2")]
     pub cause: i32,
     /// With INELIGIBLE, the register's reason.
     #[prost(string, tag = "3")]
@@ -528,17 +528,17 @@ pub struct OptInFence {
     #[prost(uint64, tag = "2")]
     pub stamp: u64,
 }
-/// Creates or changes carriers of one owner. Each is applied or refused by itself, and `Reply.not_created` lists the
+/// Creates or changes opt-in parts of one owner. Each is applied or refused by itself, and `Reply.not_created` lists the
 /// refused ones. Feature level 5.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct SetCarriers {
+pub struct SetOptInParts {
     /// The owner, and the stamp of this change. The command is refused if the owner's fence is higher.
     #[prost(message, optional, tag = "1")]
     pub fence: ::core::option::Option<OptInFence>,
-    /// The carriers. One without an expected incarnation is created. `apply` sets their flights, and reads only the
+    /// The opt-in parts. One without an expected incarnation is created. `apply` sets their flights, and reads only the
     /// settings and the expected version.
     #[prost(message, repeated, tag = "2")]
-    pub carriers: ::prost::alloc::vec::Vec<Update>,
+    pub opt_in_parts: ::prost::alloc::vec::Vec<Update>,
     /// Who makes the change.
     #[prost(message, optional, tag = "3")]
     pub author: ::core::option::Option<Author>,
@@ -667,7 +667,7 @@ pub struct Update {
     /// day back, and a cut must leave the money for late plays and begins a CutReserve. Feature level 5.
     #[prost(bool, tag = "9")]
     pub keeps_terms: bool,
-    /// Whether a carrier may get another billable outcome. It bills no money, so the new kind also judges earlier tokens.
+    /// Whether an opt-in part may get another billable outcome. It bills no money, so the new kind also judges earlier tokens.
     /// Feature level 6.
     #[prost(bool, tag = "10")]
     pub changes_billable: bool,
@@ -940,7 +940,7 @@ pub struct Settle {
         u32,
         ::prost::alloc::string::String,
     >,
-    /// Whether a campaign that records a play for its frequency cap keeps its plays in pages from then on. See HeardGroup.
+    /// Whether a campaign that records a play for its frequency cap keeps its plays in pages from then on. See CapPlayGroup.
     /// Feature level 5.
     #[prost(bool, tag = "7")]
     pub pages_plays: bool,
@@ -1046,7 +1046,7 @@ pub struct FeedBatch {
 ///    pages, each play is forgotten at most a sixteenth of the window after it has left the window.
 /// - When an allowance with a late window is forgotten, the states of its tokens move to the archive. They are dropped
 ///    at issue_until_ms + hold_ms + late_window_ms + skew_margin_ms.
-/// - A carrier with a next month is renewed when that month begins, and is never removed before. A carrier without tracks
+/// - An opt-in part with a next month is renewed when that month begins, and is never removed before. An opt-in part without tracks
 ///    is deleted three hours after the end of its flight, or an hour after its last late window if that is later.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseExpired {
@@ -1381,8 +1381,8 @@ pub struct Campaign {
     pub periods: ::prost::alloc::vec::Vec<ArchiveRecord>,
     /// Its tracks that it must not promote, sorted by track. Feature level 5.
     #[prost(message, repeated, tag = "40")]
-    pub bars: ::prost::alloc::vec::Vec<Bar>,
-    /// The stops of a carrier, if it has any. Feature level 6.
+    pub restrictions: ::prost::alloc::vec::Vec<Restriction>,
+    /// The stops of an opt-in part, if it has any. Feature level 6.
     #[prost(message, optional, tag = "41")]
     pub stops: ::core::option::Option<Stops>,
     /// The first number of each range of allowances that a restore or a recovery has skipped, oldest first. Only the stored
@@ -1633,7 +1633,7 @@ pub struct ChangeLog {
     /// The changes.
     #[prost(message, repeated, tag = "1")]
     pub changes: ::prost::alloc::vec::Vec<Change>,
-    /// The encoded OptInLog of a carrier. It is part of this record so that backup programs of level 4 carry it. Feature
+    /// The encoded OptInLog of an opt-in part. It is part of this record so that backup programs of level 4 carry it. Feature
     /// level 5.
     #[prost(bytes = "vec", tag = "2")]
     pub opt_ins: ::prost::alloc::vec::Vec<u8>,
@@ -1874,13 +1874,13 @@ pub struct Allowance {
 /// bits. There is one entry for each placement, sorted by listener and time. The key consists of the campaign and the
 /// group. Feature level 3.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HeardGroup {
+pub struct CapPlayGroup {
     /// Hash of the listener's id.
     #[prost(fixed64, repeated, tag = "1")]
     pub listeners: ::prost::alloc::vec::Vec<u64>,
     /// When the first outcome of the placement was reported, leader's time.
     #[prost(uint64, repeated, tag = "2")]
-    pub heard_ms: ::prost::alloc::vec::Vec<u64>,
+    pub played_ms: ::prost::alloc::vec::Vec<u64>,
     /// If present, the record is a page. It has all groups whose numbers agree in this many upper bits, 0 to 12, and its key
     /// names the first of them. An overflow group always has its own page. All records of a campaign have the same value.
     /// Feature level 5.
@@ -2475,7 +2475,7 @@ impl TrackResult {
 /// Why an owner's terms forbid a track. Feature level 5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
-pub enum BarCause {
+pub enum RestrictionCause {
     /// Never used.
     Unspecified = 0,
     /// The register does not have the track.
@@ -2485,26 +2485,26 @@ pub enum BarCause {
     /// The track is not eligible.
     Ineligible = 3,
 }
-impl BarCause {
+impl RestrictionCause {
     /// String value of the enum field names used in the ProtoBuf definition.
     ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
         match self {
-            Self::Unspecified => "BAR_CAUSE_UNSPECIFIED",
-            Self::Unknown => "BAR_CAUSE_UNKNOWN",
-            Self::OtherOwner => "BAR_CAUSE_OTHER_OWNER",
-            Self::Ineligible => "BAR_CAUSE_INELIGIBLE",
+            Self::Unspecified => "RESTRICTION_CAUSE_UNSPECIFIED",
+            Self::Unknown => "RESTRICTION_CAUSE_UNKNOWN",
+            Self::OtherOwner => "RESTRICTION_CAUSE_OTHER_OWNER",
+            Self::Ineligible => "RESTRICTION_CAUSE_INELIGIBLE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
-            "BAR_CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
-            "BAR_CAUSE_UNKNOWN" => Some(Self::Unknown),
-            "BAR_CAUSE_OTHER_OWNER" => Some(Self::OtherOwner),
-            "BAR_CAUSE_INELIGIBLE" => Some(Self::Ineligible),
+            "RESTRICTION_CAUSE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RESTRICTION_CAUSE_UNKNOWN" => Some(Self::Unknown),
+            "RESTRICTION_CAUSE_OTHER_OWNER" => Some(Self::OtherOwner),
+            "RESTRICTION_CAUSE_INELIGIBLE" => Some(Self::Ineligible),
             _ => None,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{FrequencyLimit, Heard};
+use super::{CapPlays, FrequencyLimit};
 use crate::book::CampaignState;
 
 /// The memory of a play in the book, of a token without an outcome, and of its entry for an open allowance.
@@ -36,7 +36,7 @@ pub struct FrequencyFilter {
     limit: FrequencyLimit,
     /// Whether a token can still bill after its allowance has closed. It then goes on counting.
     has_late_window: bool,
-    heard: Heard,
+    cap_plays: CapPlays,
     /// When each token was handed out, by its listener.
     handed_out: BTreeMap<(u64, Token), u64>,
     /// The listeners of those tokens whose allowances are open.
@@ -57,7 +57,7 @@ impl FrequencyFilter {
     pub fn follow(&mut self, campaign: &CampaignState) {
         self.limit = FrequencyLimit::from(&*campaign.spec);
         self.has_late_window = campaign.spec.late_window_ms > 0;
-        self.heard.clone_from(&campaign.heard);
+        self.cap_plays.clone_from(&campaign.cap_plays);
         if !self.limit.is_set() {
             self.handed_out.clear();
             self.open.clear();
@@ -79,10 +79,10 @@ impl FrequencyFilter {
         }
         let own = self.handed_out.range((listener, (0, 0))..=(listener, (u32::MAX, u32::MAX)));
         let handed_out = own.filter(|(_, at_ms)| self.counts(**at_ms, now_ms)).count();
-        let count = self.heard.count(listener, now_ms, self.limit) + handed_out;
+        let count = self.cap_plays.count(listener, now_ms, self.limit) + handed_out;
         if count >= self.limit.cap as usize {
             Err(Capped::Listener)
-        } else if count > 0 || self.heard.has_room(listener, now_ms, self.limit) {
+        } else if count > 0 || self.cap_plays.has_room(listener, now_ms, self.limit) {
             Ok(self.limit.cap - count as u32)
         } else {
             Err(Capped::Full)
@@ -103,13 +103,13 @@ impl FrequencyFilter {
         }
     }
 
-    /// A token has its first outcome, so only the book counts it from now on. `heard` has the book's plays, and the page
+    /// A token has its first outcome, so only the book counts it from now on. `cap_plays` has the book's plays, and the page
     /// that the outcome has changed.
-    pub fn reported(&mut self, listener: u64, token: Token, heard: Option<(&Heard, u16)>) {
+    pub fn reported(&mut self, listener: u64, token: Token, cap_plays: Option<(&CapPlays, u16)>) {
         self.open.remove(&token);
         self.handed_out.remove(&(listener, token));
-        if let Some((book, page)) = heard {
-            self.heard.follow_page(book, page);
+        if let Some((book, page)) = cap_plays {
+            self.cap_plays.follow_page(book, page);
         }
     }
 
@@ -142,7 +142,7 @@ impl FrequencyFilter {
 
     /// An estimate of the memory that the counts take, with the book's part.
     pub fn bytes(&self) -> u64 {
-        (self.heard.len() * PLAY_BYTES + self.handed_out.len() * TOKEN_BYTES + self.open.len() * OPEN_BYTES) as u64
+        (self.cap_plays.len() * PLAY_BYTES + self.handed_out.len() * TOKEN_BYTES + self.open.len() * OPEN_BYTES) as u64
     }
 }
 

@@ -6,13 +6,13 @@ use super::FrequencyLimit;
 
 /// The recent promotions of one listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct ListenerHistory {
     promotions: Vec<(u64, u64)>,
     /// Whether the ranker keeps the unused placements that count for lift, as it keeps the hold-outs.
     pub keeps_measured: bool,
 }
 
-impl History {
+impl ListenerHistory {
     /// Each promotion is the key of its campaign and its time.
     pub fn new(promotions: impl IntoIterator<Item = (u64, u64)>, keeps_measured: bool) -> Self {
         let mut promotions = Vec::from_iter(promotions);
@@ -53,7 +53,7 @@ mod tests {
             added in (0..4u64, 0..200u64),
             (cap, window_ms, now_ms) in (1..8u32, 1..100u64, 0..200u64),
         ) {
-            let mut history = History::new(promotions.iter().copied(), true);
+            let mut history = ListenerHistory::new(promotions.iter().copied(), true);
             history.add(added.0, added.1);
             let counts = |(campaign, at_ms): &&(u64, u64)| *campaign == 2 && at_ms + window_ms > now_ms;
             let count = promotions.iter().chain([&added]).filter(counts).count() as u32;

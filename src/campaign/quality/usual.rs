@@ -38,8 +38,8 @@ pub struct UsualSkips {
 
 #[derive(Clone, Debug, Default)]
 struct Surface {
-    all: Counts,
-    tracks: BTreeMap<u64, Counts>,
+    all: PlayCounts,
+    tracks: BTreeMap<u64, PlayCounts>,
     /// The hour since 1970 up to which the counts have faded.
     hour: u32,
     /// The share of skips when the version last rose for this surface.
@@ -47,12 +47,12 @@ struct Surface {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Counts {
+struct PlayCounts {
     plays: f64,
     skips: f64,
 }
 
-impl Counts {
+impl PlayCounts {
     /// One assumed skip and one assumed stream keep a few plays from giving a share of 0 or 1.
     fn share(self) -> f64 {
         (self.skips + 1.0) / (self.plays + 2.0)
@@ -73,7 +73,7 @@ impl Surface {
         self.hour = hour;
     }
 
-    fn add(&mut self, track: u64, counts: Counts) {
+    fn add(&mut self, track: u64, counts: PlayCounts) {
         if self.tracks.len() >= TRACKS_MAX {
             let mut plays: Vec<f64> = self.tracks.values().map(|counts| counts.plays).collect();
             let (_, median, _) = plays.select_nth_unstable_by(TRACKS_MAX / 2, f64::total_cmp);
@@ -88,7 +88,7 @@ impl Surface {
     /// How often the other tracks are skipped, in thousandths.
     fn permille_beside(&self, track: u64) -> Option<u32> {
         let own = self.tracks.get(&track).copied().unwrap_or_default();
-        let others = Counts { plays: self.all.plays - own.plays, skips: self.all.skips - own.skips };
+        let others = PlayCounts { plays: self.all.plays - own.plays, skips: self.all.skips - own.skips };
         let permille = (others.share() / SHARE_STEP).round() * (1_000.0 * SHARE_STEP);
         (others.plays >= PLAYS_MIN).then_some((permille as u32).clamp(1, 999))
     }
@@ -98,9 +98,9 @@ impl UsualSkips {
     /// Counts a play that a book has recorded.
     pub fn observe(&mut self, played: &Played) {
         let counts = match played.change {
-            Change::Streamed => Counts { plays: 1.0, skips: 0.0 },
-            Change::Skipped => Counts { plays: 1.0, skips: 1.0 },
-            Change::StreamedAfterSkip => Counts { plays: 0.0, skips: -1.0 },
+            Change::Streamed => PlayCounts { plays: 1.0, skips: 0.0 },
+            Change::Skipped => PlayCounts { plays: 1.0, skips: 1.0 },
+            Change::StreamedAfterSkip => PlayCounts { plays: 0.0, skips: -1.0 },
             Change::Saved => return,
         };
         let hour = hour(played.at_ms);

@@ -11,7 +11,7 @@ mod product;
 
 use std::collections::BTreeMap;
 
-use self::history::History;
+use self::history::Scenario;
 
 /// The kind of a disagreement, and its details.
 type Fault = (&'static str, String);
@@ -26,7 +26,7 @@ fn statements_and_feeds_equal_the_accountants_books() {
     let count = std::env::var("ANDANTE_HISTORIES").map_or(300, |count| count.parse().expect("a number of histories"));
     let mut seen = BTreeMap::new();
     for seed in 0..count {
-        let faults = History::new(seed, 5).run(&mut seen);
+        let faults = Scenario::new(seed, 5).run(&mut seen);
         assert!(faults.is_empty(), "seed {seed}: {faults:#?}");
     }
     println!("{count} histories: {seen:#?}");
@@ -39,7 +39,7 @@ fn statements_and_feeds_equal_the_accountants_books() {
 #[test]
 fn the_accountant_finds_the_faults_of_level_4() {
     let mut found = BTreeMap::<_, u32>::new();
-    for (kind, _) in (0..300).flat_map(|seed| History::new(seed, 4).run(&mut BTreeMap::new())) {
+    for (kind, _) in (0..300).flat_map(|seed| Scenario::new(seed, 4).run(&mut BTreeMap::new())) {
         *found.entry(kind).or_default() += 1;
     }
     println!("{found:#?}");

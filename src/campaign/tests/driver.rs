@@ -9,7 +9,7 @@ use andante_campaign::{
 use andante_machine::Record;
 
 use crate::{
-    history::History,
+    history::TokenRecord,
     model::{Answer, Campaign, Model},
 };
 
@@ -17,14 +17,14 @@ use crate::{
 pub(crate) struct Driver {
     pub(crate) book: Book,
     pub(crate) model: Model,
-    history: History,
+    history: TokenRecord,
     /// Content of a state store that receives only the book's changes.
     store: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Driver {
     pub(crate) fn new() -> Self {
-        Self { book: Book::new(), model: Model::default(), history: History::default(), store: BTreeMap::new() }
+        Self { book: Book::new(), model: Model::default(), history: TokenRecord::default(), store: BTreeMap::new() }
     }
 
     pub(crate) fn apply(&mut self, command: &Command) -> Reply {
@@ -122,7 +122,7 @@ impl Driver {
         assert!(snapshot.is_sorted_by(|a, b| a.key < b.key));
         assert_eq!(stored, snapshot, "changes add up to a snapshot");
         let mut restored = Book::restore(snapshot).unwrap();
-        let is_in_use = |c: &CampaignState| c.open.len() + c.closed.len() > 0 || !c.heard.is_empty();
+        let is_in_use = |c: &CampaignState| c.open.len() + c.closed.len() > 0 || !c.cap_plays.is_empty();
         assert!(restored.unpacked().all(is_in_use), "campaigns at rest are packed");
         assert_eq!(restored.digest(), self.book.digest());
         assert_eq!(restored.take_changes(), [], "what was restored is stored already");

@@ -23,7 +23,7 @@ struct Promise {
 
 /// All granted tokens and all answers to outcomes.
 #[derive(Debug, Default)]
-pub(crate) struct History {
+pub(crate) struct TokenRecord {
     time_ms: u64,
     promises: BTreeMap<(u64, u32, u32), Promise>,
     /// The campaigns and incarnations that a Delete removed.
@@ -34,7 +34,7 @@ pub(crate) struct History {
     noted: BTreeSet<(Token, (i32, bool))>,
 }
 
-impl History {
+impl TokenRecord {
     pub(crate) fn record(&mut self, command: &Command, reply: &Reply, book: &Book) {
         match command.kind.as_ref() {
             Some(command::Kind::Tick(tick)) => {

@@ -7,7 +7,7 @@
 use andante_campaign::{
     book::Book,
     day::DAY_MS,
-    guardrails::{FrequencyLimit, History},
+    guardrails::{FrequencyLimit, ListenerHistory},
     lift::{Estimate, Lift, Method, Needed},
     proto::{CloseExpired, Command, Kind, Outcome, OutcomeStatus, Settle, command},
     traffic::HOUR_MS,
@@ -206,15 +206,15 @@ impl Returning {
     fn run(self, seed: u64) -> (Estimate, f64) {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut stage = self.stage();
-        let draw = |_| (rng.random(), rng.random_bool(0.5), History::default());
-        let mut listeners: Vec<(u64, bool, History)> = (0..Self::LISTENERS).map(draw).collect();
+        let draw = |_| (rng.random(), rng.random_bool(0.5), ListenerHistory::default());
+        let mut listeners: Vec<(u64, bool, ListenerHistory)> = (0..Self::LISTENERS).map(draw).collect();
         let has_history = self.counter == Counter::Ranker;
         let mut added = 0.0;
         for _ in 0..7 {
             let mut outcomes = Vec::new();
             for (token, (listener, hold_out, history)) in stage.grant(Self::LISTENERS).into_iter().zip(&mut listeners) {
                 let has_room = match self.counter {
-                    Counter::Cluster => stage.campaign().heard.count(*listener, stage.now_ms, Self::LIMIT) < 3,
+                    Counter::Cluster => stage.campaign().cap_plays.count(*listener, stage.now_ms, Self::LIMIT) < 3,
                     Counter::Ranker => history.room(token.campaign, Self::LIMIT, stage.now_ms) > 0,
                 };
                 if !has_room {

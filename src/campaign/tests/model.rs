@@ -243,8 +243,8 @@ impl Model {
                 refused(Refusal::UnknownCommand)
             }
             Some(command::Kind::Recall(_) | command::Kind::Fence(_)) => refused(Refusal::UnknownCommand),
-            Some(command::Kind::Register(_) | command::Kind::SetBars(_)) => refused(Refusal::UnknownCommand),
-            Some(command::Kind::FenceOptIn(_) | command::Kind::SetCarriers(_)) => refused(Refusal::UnknownCommand),
+            Some(command::Kind::Register(_) | command::Kind::SetRestrictions(_)) => refused(Refusal::UnknownCommand),
+            Some(command::Kind::FenceOptIn(_) | command::Kind::SetOptInParts(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Owner(_)) => refused(Refusal::UnknownCommand),
             Some(command::Kind::Restore(_)) => refused(Refusal::UnknownCommand),
         };

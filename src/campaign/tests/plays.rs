@@ -98,7 +98,7 @@ impl Stage {
     /// How often listeners heard it within the window.
     fn heard(&self, listener: u64, now_ms: u64) -> usize {
         let campaign = self.campaign();
-        campaign.heard.count(listener, now_ms, FrequencyLimit::from(&*campaign.spec))
+        campaign.cap_plays.count(listener, now_ms, FrequencyLimit::from(&*campaign.spec))
     }
 }
 
@@ -234,7 +234,7 @@ proptest! {
                     now_ms += 2 * WINDOW_MS;
                     let close = CloseExpired { now_ms, purge_after_ms: u64::MAX, ..CloseExpired::default() };
                     stage.apply(command::Kind::CloseExpired(close));
-                    prop_assert!(stage.campaign().heard.is_empty(), "all have left the window");
+                    prop_assert!(stage.campaign().cap_plays.is_empty(), "all have left the window");
                 }
                 _ => {}
             }
@@ -264,16 +264,16 @@ fn a_delivering_campaign_forgets_plays_when_their_window_ends_and_needs_few_reco
             stage.apply(command::Kind::CloseExpired(close));
         }
         let older_than = |age_ms| times.partition_point(|at_ms| now_ms - at_ms >= age_ms);
-        assert!(stage.campaign().heard.len() <= times.len() - older_than(WINDOW_MS + WINDOW_MS / 16));
+        assert!(stage.campaign().cap_plays.len() <= times.len() - older_than(WINDOW_MS + WINDOW_MS / 16));
         assert_eq!(stage.heard(listener(older_than(WINDOW_MS)), now_ms), 1, "the oldest play in the window counts");
 
         stored.extend(stage.book.take_changes().into_iter().map(|change| (change.key, change.value)));
         let records = stored.iter().filter_map(|(key, value)| Some(Record { key: key.clone(), value: value.clone()? }));
         let records: Vec<Record> = records.collect();
         let pages = records.iter().filter(|record| record.key[0] == RECORD_KIND_OF_PLAYS).count();
-        assert!(stage.level < 5 || pages <= stage.campaign().heard.len().div_ceil(16), "{pages} at {sequence}");
+        assert!(stage.level < 5 || pages <= stage.campaign().cap_plays.len().div_ceil(16), "{pages} at {sequence}");
         let restored = Book::restore(records).unwrap();
-        assert_eq!(restored.campaign_by_name("a").unwrap().heard, stage.campaign().heard);
+        assert_eq!(restored.campaign_by_name("a").unwrap().cap_plays, stage.campaign().cap_plays);
     }
 }
 

@@ -64,7 +64,7 @@ proptest! {
             model.apply(&command);
             prop_assert_eq!(packed.apply(&command), whole.apply(&command));
             packed.pack();
-            prop_assert!(packed.unpacked().all(|c| c.open.len() + c.closed.len() > 0 || !c.heard.is_empty()));
+            prop_assert!(packed.unpacked().all(|c| c.open.len() + c.closed.len() > 0 || !c.cap_plays.is_empty()));
             prop_assert_eq!(packed.last_effects(), whole.last_effects());
             prop_assert_eq!(packed.digest(), whole.digest());
             if i % period == 0 {

@@ -62,7 +62,7 @@ fn the_book_uses_no_other_module_of_the_core() {
     let mut found = Vec::new();
     read(&core.join("book"), &mut sources);
     let root = core.join("book.rs");
-    sources.push((root.display().to_string(), std::fs::read_to_string(&root).unwrap()));
+    sources.push((root.display().to_string(), fs::read_to_string(&root).unwrap()));
     assert!(sources.len() > 30, "the book has moved: {} files", sources.len());
     for (path, text) in &sources {
         let code: String = code_of(text).map(|(_, line)| line.trim()).collect();

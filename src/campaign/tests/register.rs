@@ -1,12 +1,12 @@
-//! The track register against a plain map, and the bars of a campaign.
+//! The track register against a plain map, and the restrictions of a campaign.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use andante_campaign::{
     book::{Book, RegisterPage, TrackRef},
     proto::{
-        Bar, BarCause, CampaignBars, Command, RegisterChange, SetBars, Spec, Track, TrackChange, TrackResult, Update,
-        command::Kind,
+        CampaignRestrictions, Command, RegisterChange, Restriction, RestrictionCause, SetRestrictions, Spec, Track,
+        TrackChange, TrackResult, Update, command::Kind,
     },
     token::track_key,
 };
@@ -109,26 +109,36 @@ fn a_full_shard_refuses_only_new_tracks_and_a_bad_text_only_its_own_change() {
 }
 
 #[test]
-fn bars_need_the_current_revision_survive_a_restore_and_end_with_their_track_or_owner() {
+fn restrictions_need_the_current_revision_survive_a_restore_and_end_with_their_track_or_owner() {
     let mut stage = Stage::new(0);
-    let bar = |stage: &mut Stage, tracks: &[&str], behind: u64| {
-        let bar = |track: &&str| Bar { track: (*track).into(), cause: BarCause::Ineligible.into(), ..Bar::default() };
+    let restriction = |stage: &mut Stage, tracks: &[&str], behind: u64| {
+        let restriction = |track: &&str| Restriction {
+            track: (*track).into(),
+            cause: RestrictionCause::Ineligible.into(),
+            ..Restriction::default()
+        };
         let state = stage.campaign();
-        let bars = tracks.iter().map(bar).collect();
-        let asked = CampaignBars {
+        let restrictions = tracks.iter().map(restriction).collect();
+        let asked = CampaignRestrictions {
             campaign: state.key,
             incarnation: state.incarnation,
             revision: state.revision - behind,
-            bars,
+            restrictions,
         };
-        stage.apply(Kind::SetBars(SetBars { campaigns: vec![asked], now_ms: 1, ..SetBars::default() }));
+        stage.apply(Kind::SetRestrictions(SetRestrictions {
+            campaigns: vec![asked],
+            now_ms: 1,
+            ..SetRestrictions::default()
+        }));
         assert_eq!(stage.book.check(), Ok(()));
     };
-    let barred = |stage: &Stage| Vec::from_iter(stage.campaign().bars.iter().map(|bar| bar.track.clone()));
-    bar(&mut stage, &TRACKS[..1], 1);
+    let barred = |stage: &Stage| {
+        Vec::from_iter(stage.campaign().restrictions.iter().map(|restriction| restriction.track.clone()))
+    };
+    restriction(&mut stage, &TRACKS[..1], 1);
     assert_eq!(barred(&stage), [""; 0]);
     for _ in 0..2 {
-        bar(&mut stage, &[TRACKS[1], "foreign", TRACKS[0]], 0);
+        restriction(&mut stage, &[TRACKS[1], "foreign", TRACKS[0]], 0);
     }
     assert_eq!((barred(&stage), stage.campaign().revision), (TRACKS[..2].iter().map(|id| (*id).into()).collect(), 2));
     assert!(stage.campaign().promotable_tracks().eq(&TRACKS[2..]));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use andante_campaign::{
     book::{Book, CampaignState, EntryForm, RegisterPage, TrackRef},
     day::DAY_MS,
-    history::{Dimension, History},
+    history::{Dimension, SpendHistory},
     proto::{
         Author, Caller, CloseExpired, Command, Create, Day, Delete, FeedCommand, FeedRow, Grant, GrantStatus, Holder,
         Kind, Outcome, OutcomeStatus, OwnerCommand, Refusal, Reply, Restore, RestoreBegin, RestoreCampaigns,
@@ -102,7 +102,7 @@ impl Stage {
         self.book.campaign_by_name("a").unwrap()
     }
 
-    pub(crate) fn history(&self) -> History {
+    pub(crate) fn history(&self) -> SpendHistory {
         self.book.histories_of("a")[0].read().0
     }
 

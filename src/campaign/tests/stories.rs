@@ -453,7 +453,7 @@ impl Stage {
             _ => {
                 let by = line.text("by");
                 let limit = FrequencyLimit::from(&*state.spec);
-                format!("{by} heard it {} times", state.heard.count(listener_hash(&by), self.now_ms, limit))
+                format!("{by} heard it {} times", state.cap_plays.count(listener_hash(&by), self.now_ms, limit))
             }
         };
         format!("{}: {told}\n", line.target)

@@ -80,7 +80,7 @@ pub(crate) fn describe(command: &[u8]) -> CommandInfo {
                 | Kind::SetShardTime(_)
                 | Kind::Recall(_)
                 | Kind::Fence(_)
-                | Kind::SetBars(_),
+                | Kind::SetRestrictions(_),
         )
     );
     CommandInfo { is_client_write: !is_own, proposed_ms: time_of(&command) }

@@ -12,7 +12,7 @@ use andante_api::{
 use tokio::sync::mpsc::Sender;
 
 use crate::{
-    Counts, IngestError, Mapping, Monitor, Tally,
+    IngestError, Mapping, Monitor, RunCounts, Tally,
     entry::{Entry, Play, needs_length},
     mapping::Part,
     reject::Reject,
@@ -43,7 +43,7 @@ pub(crate) struct Batch {
     pub(crate) reversals: Rows<Play>,
     pub(crate) rejects: Vec<Reject>,
     /// The rows that already have their result.
-    pub(crate) counts: Counts,
+    pub(crate) counts: RunCounts,
     /// The progress that holds once this batch and all earlier ones have their results.
     pub(crate) record: Option<Record>,
 }

@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    Counts, IngestError, Monitor, Tally,
+    IngestError, Monitor, RunCounts, Tally,
     batch::Batch,
     monitor::Outage,
     state::{JOURNAL, Record},
@@ -41,7 +41,7 @@ struct Collected {
     rejects: Vec<u8>,
     journal: Vec<u8>,
     replaces_journal: bool,
-    counts: Counts,
+    counts: RunCounts,
     /// The place and the reason of the first reject.
     first_reject: Option<String>,
 }
@@ -66,7 +66,7 @@ pub(crate) async fn commit(
     mut batches: Receiver<Batch>,
     files: Arc<Files>,
     monitor: Monitor,
-    patience: Option<Duration>,
+    outage_timeout: Option<Duration>,
 ) -> Result<(), IngestError> {
     let clock = SystemClock::default();
     while let Some(batch) = batches.recv().await {
@@ -80,7 +80,7 @@ pub(crate) async fn commit(
             collected.add(batch, clock.now_ms());
         }
         let collected = Arc::new(collected);
-        let mut outage = Outage::new(&monitor, patience);
+        let mut outage = Outage::new(&monitor, outage_timeout);
         let mut has_rejects = !collected.rejects.is_empty();
         loop {
             let files = Arc::clone(&files);

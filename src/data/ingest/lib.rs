@@ -29,7 +29,7 @@ pub use entry::{Play, needs_length};
 pub use error::IngestError;
 pub use mapping::{Mapping, MappingOptions, names_milliseconds};
 pub use metrics::METRICS;
-pub use monitor::{Counts, FileCounts, Monitor, Notice, Tally, Words};
+pub use monitor::{FileCounts, Monitor, Notice, RunCounts, Tally, Words};
 pub use read::parquet_table::ParquetTable;
 pub use run::{IngestOptions, Source, ingest};
 pub use scan::ScanOptions;

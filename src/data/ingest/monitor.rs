@@ -89,7 +89,7 @@ pub struct FileCounts {
 
 /// What a run has done so far. A row counts once its reject and its progress are durable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct RunCounts {
     rows: [u64; Tally::ALL.len()],
     /// The money that the rows have billed.
     pub billed_micros: u64,
@@ -101,7 +101,7 @@ pub struct Counts {
     pub other_words: Words,
 }
 
-impl Counts {
+impl RunCounts {
     /// The rows with this result.
     pub fn of(&self, tally: Tally) -> u64 {
         self.rows[tally as usize]
@@ -123,8 +123,8 @@ impl Counts {
     }
 }
 
-impl AddAssign<&Counts> for Counts {
-    fn add_assign(&mut self, other: &Counts) {
+impl AddAssign<&RunCounts> for RunCounts {
+    fn add_assign(&mut self, other: &RunCounts) {
         self.rows.iter_mut().zip(other.rows).for_each(|(own, more)| *own += more);
         self.billed_micros = self.billed_micros.saturating_add(other.billed_micros);
         self.credited_micros = self.credited_micros.saturating_add(other.credited_micros);
@@ -146,7 +146,7 @@ pub struct Notice {
 
 #[derive(Default)]
 pub(crate) struct Seen {
-    pub(crate) counts: Counts,
+    pub(crate) counts: RunCounts,
     pub(crate) files: Option<FileCounts>,
     /// The bytes of the files that are known and not yet read.
     pub(crate) backlog_bytes: u64,
@@ -170,7 +170,7 @@ impl Monitor {
     }
 
     /// The figures so far.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> RunCounts {
         self.seen.lock().counts.clone()
     }
 
@@ -202,14 +202,14 @@ impl Monitor {
 /// The failures in a row of one task. Dropping it ends the outage.
 pub(crate) struct Outage<'a> {
     monitor: &'a Monitor,
-    patience: Option<Duration>,
+    outage_timeout: Option<Duration>,
     since: Option<Instant>,
     retry: Backoff,
 }
 
 impl<'a> Outage<'a> {
-    pub(crate) fn new(monitor: &'a Monitor, patience: Option<Duration>) -> Self {
-        Self { monitor, patience, since: None, retry: RETRY }
+    pub(crate) fn new(monitor: &'a Monitor, outage_timeout: Option<Duration>) -> Self {
+        Self { monitor, outage_timeout, since: None, retry: RETRY }
     }
 
     /// Waits for the next attempt.
@@ -220,7 +220,7 @@ impl<'a> Outage<'a> {
             seen.waiting_since.get_or_insert_with(Instant::now);
             Instant::now()
         });
-        if self.patience.is_some_and(|patience| since.elapsed() >= patience) {
+        if self.outage_timeout.is_some_and(|outage_timeout| since.elapsed() >= outage_timeout) {
             return Err(IngestError::GaveUp(why));
         }
         self.monitor.warn("waiting", || format!("{why} (will be retried)"));

@@ -65,7 +65,7 @@ pub struct IngestOptions {
     /// The file to which the rejects are appended.
     pub rejects: PathBuf,
     /// How long an outage may last. `None` waits for ever.
-    pub patience: Option<Duration>,
+    pub outage_timeout: Option<Duration>,
 }
 
 /// Reads a log until its end, or until `stop` is cancelled. It then still finishes the rows that it has read.
@@ -80,7 +80,7 @@ pub async fn ingest(
     monitor: Monitor,
     stop: CancellationToken,
 ) -> Result<(), IngestError> {
-    let IngestOptions { mapping, state, rejects, patience } = options;
+    let IngestOptions { mapping, state, rejects, outage_timeout } = options;
     let may_stand_by = matches!(&source, Source::Files(_, scan) if scan.every.is_some());
     let _lock = match &state {
         Some(folder) => match stop.run_until_cancelled(lock(folder, may_stand_by, &monitor)).await {
@@ -93,15 +93,15 @@ pub async fn ingest(
     files.check()?;
     let reason = mapping.reason.clone().unwrap_or_default();
     let ask_epoch = files.state.is_some().then(|| epoch_of(client.clone()));
-    let sender = Arc::new(Sender { client, monitor: monitor.clone(), patience, reason });
+    let sender = Arc::new(Sender { client, monitor: monitor.clone(), outage_timeout, reason });
     let (queue, unsent) = mpsc::channel(BATCHES_WAITING);
     let batcher = Batcher::new(queue, monitor.clone(), Arc::new(mapping));
     // The reader also stops if this future fails or is dropped.
     let reading = stop.child_token();
     let _stops_reader = reading.clone().drop_guard();
-    let reader = spawn_blocking(reader(source, batcher, &files, ask_epoch, patience, reading)?);
+    let reader = spawn_blocking(reader(source, batcher, &files, ask_epoch, outage_timeout, reading)?);
     let (finished, uncommitted) = mpsc::channel(BATCHES_WAITING * BATCHES_AT_ONCE);
-    let committer = AbortOnDropHandle::new(tokio::spawn(commit(uncommitted, files, monitor, patience)));
+    let committer = AbortOnDropHandle::new(tokio::spawn(commit(uncommitted, files, monitor, outage_timeout)));
     let sent = send_all(unsent, &sender, finished, &stop).await;
     committer.await.expect("the committer does not panic")?;
     sent?;
@@ -140,7 +140,7 @@ fn reader(
     batcher: Batcher,
     files: &Files,
     ask_epoch: Option<AskEpoch>,
-    patience: Option<Duration>,
+    outage_timeout: Option<Duration>,
     stop: CancellationToken,
 ) -> Result<Reader, IngestError> {
     let absolute = |path: &Path| normalize(path).map_err(|source| StoreError::Io { path: path.to_owned(), source });
@@ -157,7 +157,7 @@ fn reader(
     }
     let shelf = Shelf { target, only, patterns: options.patterns.clone(), own, runtime: Handle::current() };
     let (paused, refused, foreign) = Default::default();
-    let scanner = Scanner { shelf, state, options, patience, stop, batcher, paused, refused, foreign, ask_epoch };
+    let scanner = Scanner { shelf, state, options, outage_timeout, stop, batcher, paused, refused, foreign, ask_epoch };
     Ok(Box::new(move || scanner.run()))
 }
 

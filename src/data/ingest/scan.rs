@@ -49,7 +49,7 @@ pub(crate) struct Scanner {
     pub(crate) shelf: Shelf,
     pub(crate) state: State,
     pub(crate) options: ScanOptions,
-    pub(crate) patience: Option<Duration>,
+    pub(crate) outage_timeout: Option<Duration>,
     pub(crate) stop: CancellationToken,
     pub(crate) batcher: Batcher,
     /// The files that are not read for now, with the end of their pause. `None` lasts for the whole run.
@@ -124,7 +124,7 @@ impl Scanner {
                     return Err(error.into());
                 }
                 Some(error) => {
-                    let outage = outage.get_or_insert_with(|| Outage::new(&monitor, self.patience));
+                    let outage = outage.get_or_insert_with(|| Outage::new(&monitor, self.outage_timeout));
                     runtime.block_on(self.stop.run_until_cancelled(outage.wait(error.to_string()))).transpose()?;
                     continue;
                 }
@@ -152,9 +152,9 @@ impl Scanner {
     fn follow_epoch(&mut self) -> Result<bool, IngestError> {
         let Some(ask) = self.ask_epoch.as_ref().filter(|_| self.is_running()) else { return Ok(self.is_running()) };
         let monitor = self.batcher.monitor.clone();
-        let patience = self.patience;
+        let outage_timeout = self.outage_timeout;
         let asking = async {
-            let mut outage = Outage::new(&monitor, patience);
+            let mut outage = Outage::new(&monitor, outage_timeout);
             loop {
                 match ask().await {
                     Ok(epoch) => return Ok(epoch),

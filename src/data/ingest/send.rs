@@ -28,7 +28,7 @@ const RECENT_MS: u64 = 86_400_000;
 pub(crate) struct Sender {
     pub(crate) client: Client,
     pub(crate) monitor: Monitor,
-    pub(crate) patience: Option<Duration>,
+    pub(crate) outage_timeout: Option<Duration>,
     pub(crate) reason: String,
 }
 
@@ -137,7 +137,7 @@ impl Sender {
         why_open: impl Fn(&Answer) -> Option<String>,
         mut settle: impl FnMut(u64, Item, Answer),
     ) -> Result<(), IngestError> {
-        let mut outage = Outage::new(&self.monitor, self.patience);
+        let mut outage = Outage::new(&self.monitor, self.outage_timeout);
         while !rows.is_empty() {
             let answers = call(rows.iter().map(|(_, item)| item.clone()).collect()).await?;
             let mut cause = None;

@@ -66,7 +66,7 @@ const TOO_LATE: &str = "nothing blocks the campaign now, but it is not expected 
 
 /// Why a campaign needs attention.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Trouble {
+pub(super) enum Finding {
     Blocked(&'static str),
     Quarantined,
     /// It has no projection, and has delivered this share of its plan.
@@ -98,14 +98,14 @@ struct Judgement {
     /// The projected spend, if it is known.
     projected_micros: Option<u64>,
     /// What follows from that projection.
-    trouble: Option<Trouble>,
+    finding: Option<Finding>,
 }
 
 /// The judgements of the campaigns in the shards that this node leads, by their [`id`].
 #[derive(Debug, Default)]
 pub(super) struct Flags {
     judgements: RwLock<BTreeMap<(ShardId, u64, u32), Judgement>>,
-    /// The shard and the kind of trouble of each campaign that the latest round has flagged.
+    /// The shard and the kind of finding of each campaign that the latest round has flagged.
     flagged: Mutex<Vec<(ShardId, AttentionKind)>>,
     /// What all campaigns of these shards should deliver, as of the same round.
     pub(super) due: Mutex<DuePlays>,
@@ -126,7 +126,7 @@ fn id(shard: &Shard, campaign: &CampaignState) -> (ShardId, u64, u32) {
     (shard.id, campaign.key, campaign.incarnation)
 }
 
-impl Trouble {
+impl Finding {
     fn kind(self) -> AttentionKind {
         match self {
             Self::Blocked(_) | Self::Quarantined => AttentionKind::Blocked,
@@ -230,7 +230,7 @@ impl Campaigns {
             offered_per_ms: earlier.and_then(|earlier| earlier.offered_per_ms),
             forecast_ms: earlier.map_or(0, |earlier| earlier.forecast_ms),
             projected_micros: None,
-            trouble: None,
+            finding: None,
         };
         // The forecast of a stopped campaign would be wrong as soon as the block is lifted.
         if let Some(offered) = offered
@@ -245,13 +245,13 @@ impl Campaigns {
         {
             let budget_micros = campaign.spec.budget_micros;
             let projected_micros = in_micros(campaign, &delivery, at_end.expected);
-            let was_flagged = earlier.is_some_and(|earlier| earlier.trouble.is_some());
+            let was_flagged = earlier.is_some_and(|earlier| earlier.finding.is_some());
             if falls_short(plays(campaign, projected_micros), plays(campaign, budget_micros), was_flagged) {
                 let share = projected_micros as f64 / budget_micros as f64;
-                judgement.trouble = Some(if is_at_cap(campaign, &delivery, at_end) {
-                    Trouble::LowCap(share)
+                judgement.finding = Some(if is_at_cap(campaign, &delivery, at_end) {
+                    Finding::LowCap(share)
                 } else {
-                    Trouble::Short { share, is_far_behind: share_if_far_behind(campaign, shard, now_ms).is_some() }
+                    Finding::Short { share, is_far_behind: share_if_far_behind(campaign, shard, now_ms).is_some() }
                 });
             }
             judgement.projected_micros = Some(projected_micros);
@@ -266,77 +266,77 @@ impl Campaigns {
     pub(super) fn needs_forecast(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> bool {
         let forecast_ms = self.flags.of(campaign, shard).map_or(0, |judgement| judgement.forecast_ms);
         is_watched(campaign, now_ms)
-            && why_blocked(&campaign.spec, &campaign.bars, &self.blocked).is_none()
+            && why_blocked(&campaign.spec, &campaign.restrictions, &self.blocked).is_none()
             && now_ms.abs_diff(forecast_ms) > FORECAST_FRESH_MS
     }
 
     /// Where a campaign of the local replica will end.
     pub(super) fn course(&self, campaign: &CampaignState, shard: &Shard) -> Course {
         match self.flags.of(campaign, shard) {
-            Some(Judgement { trouble: Some(_), .. }) => Course::FallsShort,
+            Some(Judgement { finding: Some(_), .. }) => Course::FallsShort,
             Some(Judgement { projected_micros: Some(_), .. }) => Course::Delivers,
             _ => Course::Unknown,
         }
     }
 
     /// Why a campaign of the local replica needs attention. This reads neither its history nor the forecast.
-    pub(super) fn trouble(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Trouble> {
+    pub(super) fn finding(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Finding> {
         if !is_watched(campaign, now_ms) {
             return None;
         }
-        if let Some(why) = why_blocked(&campaign.spec, &campaign.bars, &self.blocked) {
-            return Some(Trouble::Blocked(why));
+        if let Some(why) = why_blocked(&campaign.spec, &campaign.restrictions, &self.blocked) {
+            return Some(Finding::Blocked(why));
         }
         if shard.cell(campaign.key).is_some_and(|cell| cell.state() == HolderState::Quarantined) {
-            return Some(Trouble::Quarantined);
+            return Some(Finding::Quarantined);
         }
-        if let Some(Judgement { projected_micros: Some(_), trouble, .. }) = self.flags.of(campaign, shard) {
-            return trouble;
+        if let Some(Judgement { projected_micros: Some(_), finding, .. }) = self.flags.of(campaign, shard) {
+            return finding;
         }
         // Without a projection, only the plan and the daily cap can tell.
         if let Some(share) = share_if_far_behind(campaign, shard, now_ms) {
-            return Some(Trouble::Behind(share));
+            return Some(Finding::Behind(share));
         }
         let most = most_plays(campaign, shard, now_ms);
         let budget = plays(campaign, campaign.spec.budget_micros);
-        falls_short(most, budget, false).then_some(Trouble::LowCap(most / budget))
+        falls_short(most, budget, false).then_some(Finding::LowCap(most / budget))
     }
 
     /// The money that a watched campaign is projected to leave unspent.
-    fn unspent_micros(&self, campaign: &CampaignState, shard: &Shard, trouble: Option<Trouble>) -> u64 {
+    fn unspent_micros(&self, campaign: &CampaignState, shard: &Shard, finding: Option<Finding>) -> u64 {
         let spec = &campaign.spec;
         let projected_micros = self.flags.of(campaign, shard).and_then(|judgement| judgement.projected_micros);
-        let spent_micros = match trouble {
-            Some(Trouble::Blocked(_)) => campaign.ledger.settled_micros(),
-            Some(Trouble::LowCap(share)) => (share * spec.budget_micros as f64).round() as u64,
+        let spent_micros = match finding {
+            Some(Finding::Blocked(_)) => campaign.ledger.settled_micros(),
+            Some(Finding::LowCap(share)) => (share * spec.budget_micros as f64).round() as u64,
             _ => projected_micros.unwrap_or(spec.budget_micros),
         };
         spec.money(spec.budget_micros.saturating_sub(spent_micros))
     }
 
-    /// A campaign's trouble in words.
+    /// A campaign's finding in words.
     pub(super) fn attention(&self, campaign: &CampaignState, shard: &Shard, now_ms: u64) -> Option<Attention> {
-        let trouble = self.trouble(campaign, shard, now_ms)?;
+        let finding = self.finding(campaign, shard, now_ms)?;
         let whole = whole(campaign);
         let with_cause = |statement: String, lag: Lag| {
             let offered_per_ms = self.flags.of(campaign, shard).and_then(|judgement| judgement.offered_per_ms);
             let cause = self.cause(campaign, shard, lag, offered_per_ms, now_ms);
             (format!("{statement} {}", cause.sentences("is")), cause.remedy)
         };
-        let (reason, advice) = match trouble {
-            Trouble::Blocked(why) => (format!("It cannot deliver, because {why}."), self.remedy_for_block(campaign)),
-            Trouble::Quarantined => ("It has stopped after a failure. Pause and resume it to restart it.".into(), ""),
-            Trouble::LowCap(share) => {
+        let (reason, advice) = match finding {
+            Finding::Blocked(why) => (format!("It cannot deliver, because {why}."), self.remedy_for_block(campaign)),
+            Finding::Quarantined => ("It has stopped after a failure. Pause and resume it to restart it.".into(), ""),
+            Finding::LowCap(share) => {
                 (format!("Its daily cap allows only {}", short_share(share, whole)), advice::CAP_WAS_TOO_LOW)
             }
-            Trouble::Behind(share) => {
+            Finding::Behind(share) => {
                 with_cause(format!("It has delivered {} of its plan so far.", percent::<0>(share)), Lag::SoFar(share))
             }
-            Trouble::Short { share, .. } => {
+            Finding::Short { share, .. } => {
                 with_cause(format!("It is expected to deliver {}", short_share(share, whole)), Lag::AtEnd(share))
             }
         };
-        Some(Attention { kind: trouble.kind().into(), reason, advice: advice.to_owned() })
+        Some(Attention { kind: finding.kind().into(), reason, advice: advice.to_owned() })
     }
 }
 
@@ -479,14 +479,14 @@ struct Sums {
 
 impl Sums {
     fn add(&mut self, campaigns: &Campaigns, campaign: &CampaignState, shard: &Shard, now_ms: u64) {
-        let trouble = campaigns.trouble(campaign, shard, now_ms);
+        let finding = campaigns.finding(campaign, shard, now_ms);
         self.watched.insert(id(shard, campaign));
-        if let Some(trouble) = trouble {
-            self.flagged.push((shard.id, trouble.kind()));
+        if let Some(finding) = finding {
+            self.flagged.push((shard.id, finding.kind()));
         }
         let booked_micros = campaign.spec.money(campaign.spec.budget_micros);
         self.booked_micros = self.booked_micros.saturating_add_unsigned(booked_micros);
-        let unspent_micros = campaigns.unspent_micros(campaign, shard, trouble);
+        let unspent_micros = campaigns.unspent_micros(campaign, shard, finding);
         self.unspent_micros = self.unspent_micros.saturating_add_unsigned(unspent_micros);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use andante_base::{
     backup_records,
     rpc::Pool,
-    work::{Place, Tenant, Workload, checkpoint},
+    work::{Permit, Tenant, Workload, checkpoint},
 };
 use andante_campaign::{
     backup::LedgersDigest,
@@ -122,13 +122,13 @@ impl Backups {
             .get(shard)
             .cloned()
             .ok_or_else(|| unavailable(format!("there is no shard {shard}")))?;
-        let place = self.workload.admit(Pool::ShardCopies, Tenant::OPERATOR, Duration::ZERO).await;
-        let place = place.map_err(|refused| unavailable(refused.to_string()))?;
+        let permit = self.workload.admit(Pool::ShardCopies, Tenant::OPERATOR, Duration::ZERO).await;
+        let permit = permit.map_err(|refused| unavailable(refused.to_string()))?;
         let confirmed = match mutant!(StaleBackup) {
             true => None,
             false => Some(self.topology.host.read_index(shard, deadline).await.map_err(failed)?),
         };
-        let read = move || Reading::new(&local.book(), content, place);
+        let read = move || Reading::new(&local.book(), content, permit);
         let (index, mut reading) = self.topology.host.between_applies(shard, read).await.map_err(failed)?;
         reading.summary.applied_index = index.unwrap_or(0);
         if confirmed.is_some_and(|replica| !self.topology.host.still_has(&replica)) {
@@ -222,12 +222,12 @@ struct Reading {
     final_ledgers: Box<dyn Iterator<Item = Vec<u8>> + Send>,
     summary: ShardSummary,
     digest: LedgersDigest,
-    _place: Place,
+    _permit: Permit,
 }
 
 impl Reading {
     /// Copies only references, because the shard's commands wait meanwhile.
-    fn new(book: &Book, content: ShardContent, place: Place) -> Self {
+    fn new(book: &Book, content: ShardContent, permit: Permit) -> Self {
         let summary = ShardSummary {
             campaigns: book.len() as u64,
             next_incarnation: book.next_incarnation(),
@@ -239,7 +239,7 @@ impl Reading {
             final_ledgers: Box::new(std::iter::empty()),
             summary,
             digest: LedgersDigest::default(),
-            _place: place,
+            _permit: permit,
         };
         match content {
             ShardContent::Snapshot => reading.campaigns = Box::new(backup_records::snapshot_of(book)),

@@ -290,7 +290,7 @@ impl Campaigns {
         spec.tracks.iter().find_map(|track| self.blocked.get(&spec.owner, track))
     }
 
-    /// What the owner can do if a pause of the cluster, a suspension, blocks or bars stop a whole campaign.
+    /// What the owner can do if a pause of the cluster, a suspension, blocks or restrictions stop a whole campaign.
     pub(super) fn remedy_for_block(&self, campaign: &CampaignState) -> &'static str {
         let spec = &campaign.spec;
         match self.blocked.why_paused(&spec.owner) {
@@ -399,7 +399,7 @@ impl Diagnoses {
             (Condition::Active, format!("The main cause was {cause}."), "")
         } else if is_short(planned_micros) {
             let campaigns = &self.campaigns;
-            let mut blocked = why_blocked(spec, &campaign.bars, &self.blocked);
+            let mut blocked = why_blocked(spec, &campaign.restrictions, &self.blocked);
             if campaigns.first_block(spec).is_some_and(|block| block.blocked_ms > stopped_ms) {
                 blocked = None;
             }

@@ -12,7 +12,7 @@ use andante_campaign::{
     book::CampaignState,
     explain::{NO_TRAFFIC_MS, projection::Delivery},
     goal::Goal,
-    proto::{Bar, Spec},
+    proto::{Restriction, Spec},
     quality::{Qualities, Quality, plays::Recent},
     token::{TRACK_MASK, campaign_key},
 };
@@ -51,16 +51,21 @@ pub struct Diagnoses {
 }
 
 impl Diagnoses {
-    /// Checks whether blocks, bars or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
-    pub fn check_blocks(&self, spec: &Spec, bars: &[Bar], is_operator: bool) -> v1::DeliveryCheck {
+    /// Checks whether blocks, restrictions or a suspension stop a campaign. Only the operator reads the reasons of its blocks.
+    pub fn check_blocks(&self, spec: &Spec, restrictions: &[Restriction], is_operator: bool) -> v1::DeliveryCheck {
         let blocked = &self.blocked;
         if let Some(paused) = blocked.why_paused(&spec.owner) {
             return checks::of_pause(paused);
         }
         let blocks: Vec<_> = spec.tracks.iter().filter_map(|track| blocked.get(&spec.owner, track)).collect();
-        let check =
-            checks::of_blocked_tracks(&blocks, bars, spec.tracks.len(), blocked.is_suspended(&spec.owner), is_operator);
-        v1::DeliveryCheck { stops_tracks: !blocks.is_empty() || !bars.is_empty(), ..check }
+        let check = checks::of_blocked_tracks(
+            &blocks,
+            restrictions,
+            spec.tracks.len(),
+            blocked.is_suspended(&spec.owner),
+            is_operator,
+        );
+        v1::DeliveryCheck { stops_tracks: !blocks.is_empty() || !restrictions.is_empty(), ..check }
     }
 
     /// The checklist of a campaign. It is `None` only if no campaign has its name any more.
@@ -140,21 +145,21 @@ impl Diagnoses {
         let is_current = has_actor && silent_until(&cell, now_ms) < status.at_ms + NO_TRAFFIC_MS;
         let diagnosis = (is_current && phase == CampaignPhase::Running).then_some(status.diagnosis);
         let tracks = track_qualities(&campaign, shard, &cell.view().qualities, settings.skip_margin, now_ms);
-        let trouble = match cell.state() {
+        let finding = match cell.state() {
             _ if is_leader && self.topology.host.disk_full() => Some(DISK_FULL),
             HolderState::Quarantined => Some(QUARANTINED),
             HolderState::Failed => Some(FAILED),
             HolderState::Running | HolderState::Dormant => None,
         };
         let today = andante_base::calendar::today(&shard.book(), &campaign, now_ms);
-        let tracks_allowed = self.check_blocks(&campaign.spec, &campaign.bars, true);
+        let tracks_allowed = self.check_blocks(&campaign.spec, &campaign.restrictions, true);
         let facts = Facts {
             campaign: &campaign,
             pacing: &pacing,
             is_leader,
             today,
             tracks_allowed,
-            trouble,
+            finding,
             diagnosis,
             off_target: cell.off_target(now_ms),
             promoted_share: settings.promoted_share,

@@ -28,7 +28,7 @@ const PAGE_CAMPAIGNS: usize = 1_000;
 const BALANCES_AT_ONCE: usize = 1_000;
 /// A campaign's date can be one day ahead of UTC, and another node's clock may be ahead too.
 const DAYS_AHEAD: u32 = 2;
-/// The first real day. The one before it stands for the days that a carrier has added up.
+/// The first real day. The one before it stands for the days that an opt-in part has added up.
 pub(crate) const FIRST_DAY: u32 = FOLDED_DAY + 1;
 
 impl Management {

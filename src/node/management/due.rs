@@ -28,7 +28,7 @@ impl Campaigns {
     pub(super) fn add_due_plays(&self, sum: &mut DuePlays, campaign: &CampaignState, shard: &Shard, now_ms: u64) {
         let spec = &campaign.spec;
         if phase(campaign, now_ms) != CampaignPhase::Running
-            || why_blocked(spec, &campaign.bars, &self.blocked).is_some()
+            || why_blocked(spec, &campaign.restrictions, &self.blocked).is_some()
         {
             return;
         }

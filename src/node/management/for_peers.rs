@@ -19,7 +19,7 @@ impl Management {
                 &[self.shards.shard_of(name)][..]
             }
             Read::Changes(changes) => &[self.shards.shard_of(&changes.name)][..],
-            Read::Carriers(carriers) => &[ShardId(carriers.shard)][..],
+            Read::OptInParts(opt_in_parts) => &[ShardId(opt_in_parts.shard)][..],
             Read::Report(report) => &[ShardId(report.shard)][..],
             Read::Feed(feed) => &[ShardId(feed.shard)][..],
             Read::Register(tracks) => &[ShardId(tracks.shard)][..],
@@ -72,8 +72,8 @@ impl Management {
                 response.lowest_budget_micros = self.campaigns.lowest_budget_here(name);
                 Vec::new()
             }
-            Read::Carriers(carriers) => {
-                response.carriers = self.carriers.carriers_here(carriers).await;
+            Read::OptInParts(opt_in_parts) => {
+                response.opt_in_parts = self.opt_in_parts.opt_in_parts_here(opt_in_parts).await;
                 Vec::new()
             }
             Read::Changes(changes) => {

@@ -212,7 +212,7 @@ impl Forecasts {
 
     async fn as_booked(&self, campaign: &proto::Campaign) -> Campaign {
         checkpoint().await;
-        let barred = campaign.bars.iter().map(|bar| bar.track.clone()).collect();
+        let barred = campaign.restrictions.iter().map(|restriction| restriction.track.clone()).collect();
         self.planned(campaign.spec.as_ref().unwrap_or(&Spec::default()), Some(campaign), &barred).await
     }
 

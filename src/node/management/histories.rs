@@ -7,7 +7,7 @@ use std::{future::ready, sync::Arc};
 
 use andante_api::v1::{GetReportResponse, ReportDimension};
 use andante_base::work::checkpoint;
-use andante_campaign::{book::StoredHistory, history::History, lift::Lift, proto::Caller, request::admits};
+use andante_campaign::{book::StoredHistory, history::SpendHistory, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
 use andante_router::{
     peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart},
@@ -262,7 +262,7 @@ impl Reports {
 }
 
 /// Whether a campaign has the label that a query asks for. A former owner must not learn the labels of a later one.
-fn has_label(history: &History, query: &ReadReport) -> bool {
+fn has_label(history: &SpendHistory, query: &ReadReport) -> bool {
     let (key, value) = query.label.split_once('=').map_or((&*query.label, None), |(key, value)| (key, Some(value)));
     let found = history.campaign.spec.as_ref().and_then(|spec| spec.labels.get(key));
     let matches = found.is_some_and(|found| value.is_none_or(|value| value == found));
@@ -270,6 +270,6 @@ fn has_label(history: &History, query: &ReadReport) -> bool {
 }
 
 /// Whether a campaign's latest owner is among these. An empty list admits all.
-fn is_owned_by(history: &History, owners: &[String]) -> bool {
+fn is_owned_by(history: &SpendHistory, owners: &[String]) -> bool {
     history.campaign.spec.as_ref().is_some_and(|spec| admits(owners, &spec.owner))
 }

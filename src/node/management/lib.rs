@@ -13,8 +13,8 @@
 //! - `feed` reads the feed of a shard, and applies the commands of its readers.
 //! - `accounts` reads and changes the accounts of owners, and `counts` reads what an owner has booked.
 //! - `batch` remembers the credit that many writes share, and `owner_names` finds a misspelt owner.
-//! - `carriers` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
-//! - `register` reads and writes the track register, and `bars` enforces it in the campaigns that this node leads.
+//! - `opt_in_parts` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
+//! - `register` reads and writes the track register, and `restrictions` enforces it in the campaigns that this node leads.
 //! - `chores` runs the leaders' background work, and `stalls` notices when reports have stopped.
 //! - `backup` reads and restores whole shards.
 
@@ -23,9 +23,7 @@ mod artists;
 mod attention;
 mod backup;
 mod backup_log;
-mod bars;
 mod batch;
-mod carriers;
 mod cause;
 mod checklist;
 mod chores;
@@ -37,12 +35,14 @@ mod forecast;
 mod histories;
 mod list;
 mod management;
+mod opt_in_parts;
 mod owner_names;
 mod projection;
 mod reads;
 mod register;
 pub mod reports;
 pub mod requests;
+mod restrictions;
 mod scan;
 pub mod selection;
 mod shard_client;
@@ -63,13 +63,13 @@ use andante_router::topology::Topology;
 use self::shard_client::ShardClient;
 pub use self::{
     backup::{Backups, ShardContent, ShardParts},
-    carriers::Carriers,
     checklist::Diagnoses,
     feed::{Feed, FeedShard, reader_id},
     forecast::{Basis, Forecast, Forecasts, Inquiry},
     histories::{ReportError, Reports},
     list::{ListPage, ListQuery, Position},
     management::Management,
+    opt_in_parts::OptInParts,
     reads::{Named, Read},
     register::{OPTIONAL_WAIT, Register, TrackPage},
     reports::{CampaignView, PacingView},

@@ -204,14 +204,14 @@ impl Campaigns {
             entries.len() < query.limit && bytes < PAGE_BYTES
         };
         let now_ms = self.topology.clock.now_ms();
-        let is_troubled = |campaign: &CampaignState, shard: &Shard| self.trouble(campaign, shard, now_ms).is_some();
+        let has_finding = |campaign: &CampaignState, shard: &Shard| self.finding(campaign, shard, now_ms).is_some();
         if let Some(at_ms) = query.ranked_at_ms {
             let mut firsts = BTreeMap::<Position, _>::new();
             for shard in replicas {
                 let mut scan = Scan::new(vec![&**shard], &query.filter, "");
                 while let Some(campaign) = scan.next(at_ms).await {
                     let is_asked = query.filter.needs_attention || query.with_totals;
-                    let needs_attention = is_asked && is_troubled(&campaign, shard);
+                    let needs_attention = is_asked && has_finding(&campaign, shard);
                     if query.filter.needs_attention && !needs_attention {
                         continue;
                     }
@@ -241,7 +241,7 @@ impl Campaigns {
                 Scan::new(replicas.into_iter().map(|shard| &**shard).collect(), &query.filter, &query.after.name);
             while let Some(campaign) = scan.next(now_ms).await {
                 let shard = || self.topology.shards.get(self.topology.host.shard_of(campaign.key));
-                let is_wanted = !query.filter.needs_attention || shard().is_some_and(|it| is_troubled(&campaign, it));
+                let is_wanted = !query.filter.needs_attention || shard().is_some_and(|it| has_finding(&campaign, it));
                 if is_wanted && !add(0, &campaign) {
                     break;
                 }

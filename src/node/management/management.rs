@@ -17,17 +17,17 @@ use andante_router::{Router, topology::Topology};
 use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
 use super::{
-    Backups, Campaigns, Carriers, Diagnoses, Feed, Forecasts, Register, Reports, accounts::Accounts,
+    Backups, Campaigns, Diagnoses, Feed, Forecasts, OptInParts, Register, Reports, accounts::Accounts,
     requests::opt_in::follow, shard_client::ShardClient,
 };
 use crate::{
     accounts::{Closing, Migration, follow_shards},
     attention::Flagger,
-    bars::Enforcer,
     batch::Batches,
     chores::Findings,
     owner_names::OwnerNames,
     requests::opt_in::paged::Paged,
+    restrictions::Enforcer,
 };
 
 /// One node's access to the campaigns of the whole cluster.
@@ -40,8 +40,8 @@ pub struct Management {
     pub forecasts: Arc<Forecasts>,
     /// Checklists and projections.
     pub diagnoses: Arc<Diagnoses>,
-    /// The carriers of opt-ins.
-    pub carriers: Arc<Carriers>,
+    /// The opt-in parts of opt-ins.
+    pub opt_in_parts: Arc<OptInParts>,
     /// Change logs, reports and lift.
     pub reports: Arc<Reports>,
     /// The feed and the decision log.
@@ -108,7 +108,7 @@ impl Management {
             register: register.clone(),
             forecasts: forecasts.clone(),
         });
-        let carriers = Arc::new(Carriers { topology: topology.clone(), shards: shards.clone() });
+        let opt_in_parts = Arc::new(OptInParts { topology: topology.clone(), shards: shards.clone() });
         let reports = Arc::new(Reports {
             topology: topology.clone(),
             shards: shards.clone(),
@@ -124,7 +124,7 @@ impl Management {
             register,
             forecasts,
             diagnoses,
-            carriers,
+            opt_in_parts,
             reports,
             feed,
             backups,
@@ -144,7 +144,7 @@ impl Management {
         })
     }
 
-    /// Starts the tasks that keep the bars, the terms of opt-ins, the flags of the campaigns and the accounts up to date.
+    /// Starts the tasks that keep the restrictions, the terms of opt-ins, the flags of the campaigns and the accounts up to date.
     pub fn start_tasks(self: &Arc<Self>) -> Vec<JoinHandle<()>> {
         vec![
             self.host().tasks().vital("account_copies", follow_shards(self.accounts.clone())),

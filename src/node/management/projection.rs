@@ -154,7 +154,7 @@ impl Campaigns {
             elapsed_ms: week.mass(from_ms, now_ms),
             left_ms: week.mass(now_ms.max(spec.start_ms), spec.end_ms),
             is_limited: !is_free,
-            is_stopped: why_blocked(spec, &campaign.bars, &self.blocked).is_some(),
+            is_stopped: why_blocked(spec, &campaign.restrictions, &self.blocked).is_some(),
         }
     }
 }

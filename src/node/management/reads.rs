@@ -53,8 +53,8 @@ pub enum Read {
     List(List),
     /// A campaign's change log.
     Changes(v1::ReadChanges),
-    /// The carriers of opt-ins in one shard.
-    Carriers(v1::ReadCarriers),
+    /// The opt-in parts of opt-ins in one shard.
+    OptInParts(v1::ReadOptInParts),
     /// One shard's part of a report.
     Report(v1::ReadReport),
     /// The next rows of one shard's feed.
@@ -79,7 +79,7 @@ impl Read {
             Wire::Checklist(name) => Read::Checklist(name),
             Wire::LowestBudget(name) => Read::LowestBudget(name),
             Wire::Changes(changes) => Read::Changes(changes),
-            Wire::Carriers(carriers) => Read::Carriers(carriers),
+            Wire::OptInParts(opt_in_parts) => Read::OptInParts(opt_in_parts),
             Wire::Report(report) => Read::Report(report),
             Wire::Feed(feed) => Read::Feed(feed),
             Wire::Register(tracks) => Read::Register(tracks),
@@ -96,7 +96,7 @@ impl Read {
             self,
             Read::List(_)
                 | Read::Report(_)
-                | Read::Carriers(_)
+                | Read::OptInParts(_)
                 | Read::Counts(_)
                 | Read::Register(v1::ReadRegister { list: Some(_), .. })
         ) {
@@ -114,7 +114,7 @@ impl Read {
             Read::Checklist(name) => Wire::Checklist(name.clone()),
             Read::LowestBudget(name) => Wire::LowestBudget(name.clone()),
             Read::Changes(changes) => Wire::Changes(changes.clone()),
-            Read::Carriers(carriers) => Wire::Carriers(carriers.clone()),
+            Read::OptInParts(opt_in_parts) => Wire::OptInParts(opt_in_parts.clone()),
             Read::Report(report) => Wire::Report(report.clone()),
             Read::Feed(feed) => Wire::Feed(feed.clone()),
             Read::Register(tracks) => Wire::Register(tracks.clone()),
@@ -265,9 +265,9 @@ impl Campaigns {
         let now_ms = self.topology.clock.now_ms();
         let shard = shard.map(|shard| &**shard);
         let blocked = campaign.spec.as_ref();
-        let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.bars, &self.blocked));
-        let carrier = campaign.spec.as_ref().filter(|spec| spec.goal() == Goal::OptIn);
-        let blocked = blocked.or_else(|| explanation::why_unlimited(carrier?, &self.cluster_settings.get()));
+        let blocked = blocked.and_then(|spec| explanation::why_blocked(spec, &campaign.restrictions, &self.blocked));
+        let opt_in_part = campaign.spec.as_ref().filter(|spec| spec.goal() == Goal::OptIn);
+        let blocked = blocked.or_else(|| explanation::why_unlimited(opt_in_part?, &self.cluster_settings.get()));
         let mut explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms);
         let mut attention = None;
         // The book's lock must be released before the campaign is judged.

@@ -12,7 +12,7 @@ use andante_api::v1::{CampaignOrder, CampaignPhase, ListTotals};
 use andante_base::work::checkpoint;
 use andante_campaign::{
     book::{CampaignState, StoredCampaign},
-    carrier_names::is_carrier_name,
+    opt_in_part_names::is_opt_in_part_name,
     pacing::Settings,
 };
 use andante_files::value::fold;
@@ -59,7 +59,7 @@ impl<'a> Scan<'a> {
             self.advance(at, &name);
             checkpoint().await;
             let is_hidden = |campaign: &StoredCampaign| {
-                !self.filter.with_opt_ins && is_carrier_name(&name) && campaign.is_carrier()
+                !self.filter.with_opt_ins && is_opt_in_part_name(&name) && campaign.is_opt_in_part()
             };
             if let Some(campaign) =
                 campaign.filter(|campaign| !is_hidden(campaign) && passes_head(self.filter, campaign))

@@ -1,7 +1,7 @@
 //! An owner's *selection*: the tracks that it has opted in, as the campaigns that carry them have them.
 //!
-//! Nothing here reads a node's state. `plan` decides which carrier gets which track, and `difference` compares two
-//! selections. The book's module `carriers` explains how changes and renewals are applied.
+//! Nothing here reads a node's state. `plan` decides which opt-in part gets which track, and `difference` compares two
+//! selections. The book's module `opt_in_parts` explains how changes and renewals are applied.
 
 mod difference;
 mod plan;
@@ -14,10 +14,10 @@ use andante_api::v1;
 use andante_base::{calendar, work::checkpoint};
 use andante_campaign::{
     limits::SKEW_MARGIN_MAX_MS,
-    proto::{Bar, NextMonth, OptIn, OptInTargets, Spec, State},
+    proto::{NextMonth, OptIn, OptInTargets, Restriction, Spec, State},
     version::Version,
 };
-use andante_router::peer::v1::CarrierView;
+use andante_router::peer::v1::OptInPartView;
 use jiff::tz::TimeZone;
 use prost::Message as _;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -29,30 +29,30 @@ pub use self::{
 
 /// The positions of the two months of a selection.
 pub const THIS_MONTH: usize = 0;
-/// The position of the next month in a carrier's months.
+/// The position of the next month in an opt-in part's months.
 pub const NEXT_MONTH: usize = 1;
 
-/// The carriers of one owner at one moment.
+/// The opt-in parts of one owner at one moment.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
     /// The owner's name in its normal form.
     pub owner: String,
-    /// The moment. It is not before the latest change of a carrier, even if this node's clock is behind. A track that
+    /// The moment. It is not before the latest change of an opt-in part, even if this node's clock is behind. A track that
     /// moves to another shard would otherwise begin there before it has ended in the old one.
     pub at_ms: u64,
     /// When the next month begins.
     pub next_month_ms: u64,
-    /// The carriers in the order of their names. A plan appends its new ones.
-    pub carriers: Vec<Carrier>,
-    /// The names of the carriers that are being deleted.
+    /// The opt-in parts in the order of their names. A plan appends its new ones.
+    pub opt_in_parts: Vec<OptInPart>,
+    /// The names of the opt-in parts that are being deleted.
     leaving: BTreeSet<String>,
-    /// Roughly the memory that the records of the present and the former carriers take.
+    /// Roughly the memory that the records of the present and the former opt-in parts take.
     pub recorded_bytes: u64,
 }
 
 /// A campaign that carries tracks of one artist, or tracks that share it for lack of an artist.
 #[derive(Debug, Clone, Default)]
-pub struct Carrier {
+pub struct OptInPart {
     /// The name of its campaign.
     pub name: String,
     /// The artist whose tracks it carries.
@@ -61,12 +61,12 @@ pub struct Carrier {
     pub months: [Month; 2],
     /// Whether its campaign is paused.
     pub is_paused: bool,
-    /// The tracks that it has had since it was paused. They can get into no other carrier.
+    /// The tracks that it has had since it was paused. They can get into no other opt-in part.
     paused_tracks: BTreeSet<String>,
     /// Whether some of these leave it next month and are not yet stored as withdrawn. The next plan then stores them.
     may_forget: bool,
     /// The tracks that the register has barred, sorted by track.
-    pub bars: Vec<Bar>,
+    pub restrictions: Vec<Restriction>,
     /// Its version in the book, or [`Version::ANY`] if it does not exist yet.
     version: Version,
     /// The settings that come from the owner's terms.
@@ -78,7 +78,7 @@ pub struct Carrier {
     known_tracks: u64,
 }
 
-/// What a carrier has in one month.
+/// What an opt-in part has in one month.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Month {
     /// The ids of the opted-in tracks.
@@ -95,14 +95,14 @@ pub(crate) fn next_month_ms(now_ms: u64) -> u64 {
 }
 
 impl Selection {
-    /// Builds a selection from what the shards have. A carrier whose next month has begun counts as renewed.
-    pub(crate) async fn new(owner: &str, views: Vec<CarrierView>, recorded_bytes: u64, now_ms: u64) -> Self {
+    /// Builds a selection from what the shards have. An opt-in part whose next month has begun counts as renewed.
+    pub(crate) async fn new(owner: &str, views: Vec<OptInPartView>, recorded_bytes: u64, now_ms: u64) -> Self {
         let changed_ms = views.iter().filter_map(|view| Some(view.campaign.as_ref()?.updated_ms)).max().unwrap_or(0);
         // A change that is further ahead comes from a wrong clock.
         let at_ms = changed_ms.clamp(now_ms, now_ms + SKEW_MARGIN_MAX_MS);
         let next_month_ms = next_month_ms(at_ms);
         let mut selection = Self { owner: owner.to_owned(), at_ms, next_month_ms, recorded_bytes, ..Self::default() };
-        for CarrierView { campaign, log_bytes, known_tracks, .. } in views {
+        for OptInPartView { campaign, log_bytes, known_tracks, .. } in views {
             checkpoint().await;
             let Some(mut campaign) = campaign else { continue };
             let Some(mut spec) = campaign.spec.take() else { continue };
@@ -123,7 +123,7 @@ impl Selection {
             let is_paused = campaign.state() == State::Paused;
             let paused_tracks = this.tracks.iter().chain(&next.tracks).chain(&withdrawn).take_while(|_| is_paused);
             let is_kept = |track: &String| next.tracks.contains(track) || withdrawn.binary_search(track).is_ok();
-            selection.carriers.push(Carrier {
+            selection.opt_in_parts.push(OptInPart {
                 may_forget: is_paused && !this.tracks.iter().all(is_kept),
                 paused_tracks: paused_tracks.cloned().collect(),
                 name: spec.name.clone(),
@@ -134,12 +134,12 @@ impl Selection {
                 terms: terms_of(&spec),
                 changed_by: (request_hash, before_hash),
                 updated_ms: campaign.updated_ms,
-                bars: campaign.bars,
+                restrictions: campaign.restrictions,
                 log_bytes,
                 known_tracks,
             });
         }
-        selection.carriers.sort_by(|one, other| one.name.cmp(&other.name));
+        selection.opt_in_parts.sort_by(|one, other| one.name.cmp(&other.name));
         selection
     }
 
@@ -147,19 +147,21 @@ impl Selection {
     /// repeated after it has failed halfway. With 0, it is the present etag.
     pub async fn etag(&self, request_hash: u64) -> String {
         let mut sum = self.next_month_ms;
-        for carrier in &self.carriers {
+        for opt_in_part in &self.opt_in_parts {
             checkpoint().await;
-            sum = sum.wrapping_add(carrier.hash_without(request_hash));
+            sum = sum.wrapping_add(opt_in_part.hash_without(request_hash));
         }
         format!("{sum:016x}")
     }
 
     /// The markets and surfaces of a month. An empty month has those of the other one. An empty selection keeps them
-    /// while it has carriers, so that a replacement that has failed halfway does not widen them.
+    /// while it has opt-in parts, so that a replacement that has failed halfway does not widen them.
     pub(crate) fn targets(&self, month: usize) -> OptInTargets {
         let latest = |month: usize, counts: fn(&Month) -> bool| {
-            let carriers = self.carriers.iter().filter(|carrier| counts(&carrier.months[month]));
-            carriers.max_by_key(|carrier| carrier.updated_ms).map(|carrier| carrier.months[month].targets.clone())
+            let opt_in_parts = self.opt_in_parts.iter().filter(|opt_in_part| counts(&opt_in_part.months[month]));
+            opt_in_parts
+                .max_by_key(|opt_in_part| opt_in_part.updated_ms)
+                .map(|opt_in_part| opt_in_part.months[month].targets.clone())
         };
         let is_used = |month: &Month| !month.tracks.is_empty();
         latest(month, is_used)
@@ -168,33 +170,33 @@ impl Selection {
             .unwrap_or_default()
     }
 
-    /// Whether some carriers have other targets than the rest, because a change of them was interrupted.
+    /// Whether some opt-in parts have other targets than the rest, because a change of them was interrupted.
     pub fn has_mixed_targets(&self) -> bool {
         [THIS_MONTH, NEXT_MONTH].into_iter().any(|month| {
             let targets = self.targets(month);
-            let mut months = self.carriers.iter().map(|one| &one.months[month]);
+            let mut months = self.opt_in_parts.iter().map(|one| &one.months[month]);
             months.any(|own| !own.tracks.is_empty() && own.targets != targets)
         })
     }
 
     /// The number of tracks in a month.
     pub fn len(&self, month: usize) -> u64 {
-        self.carriers.iter().map(|carrier| carrier.months[month].tracks.len() as u64).sum()
+        self.opt_in_parts.iter().map(|opt_in_part| opt_in_part.months[month].tracks.len() as u64).sum()
     }
 
     /// The known artists that have tracks in a month.
     fn artists(&self, month: usize) -> BTreeSet<&str> {
-        let used = self.carriers.iter().filter(|carrier| !carrier.months[month].tracks.is_empty());
-        used.map(|carrier| carrier.artist.as_str()).filter(|artist| !artist.is_empty()).collect()
+        let used = self.opt_in_parts.iter().filter(|opt_in_part| !opt_in_part.months[month].tracks.is_empty());
+        used.map(|opt_in_part| opt_in_part.artist.as_str()).filter(|artist| !artist.is_empty()).collect()
     }
 
-    /// The position of the carrier in each month, for each track that `is_wanted`.
+    /// The position of the opt-in part in each month, for each track that `is_wanted`.
     pub async fn homes(&self, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<&str, [Option<usize>; 2]> {
         let mut homes: BTreeMap<&str, [Option<usize>; 2]> = BTreeMap::new();
-        for (at, carrier) in self.carriers.iter().enumerate() {
+        for (at, opt_in_part) in self.opt_in_parts.iter().enumerate() {
             for month in [THIS_MONTH, NEXT_MONTH] {
                 checkpoint().await;
-                for track in carrier.months[month].tracks.iter().filter(|track| is_wanted(track)) {
+                for track in opt_in_part.months[month].tracks.iter().filter(|track| is_wanted(track)) {
                     homes.entry(track).or_default()[month].get_or_insert(at);
                 }
             }
@@ -202,10 +204,11 @@ impl Selection {
         homes
     }
 
-    /// The change that keeps the tracks of paused carriers from leaving for other carriers with the next month.
+    /// The change that keeps the tracks of paused opt-in parts from leaving for other opt-in parts with the next month.
     pub async fn change_after_pause(&self) -> Change {
         let leaves = |[this, next]: [Option<usize>; 2]| {
-            this.zip(next).is_some_and(|(this, next)| self.carriers[this].is_paused && !self.carriers[next].is_paused)
+            this.zip(next)
+                .is_some_and(|(this, next)| self.opt_in_parts[this].is_paused && !self.opt_in_parts[next].is_paused)
         };
         let leaving = self.homes(|_| true).await.into_iter().filter(|(_, homes)| leaves(*homes));
         let tracks = leaving.map(|(track, _)| (track.to_owned(), String::new())).collect();
@@ -231,8 +234,8 @@ impl Selection {
     }
 }
 
-impl Carrier {
-    /// A hash of what it carries. An empty carrier has 0, because it may be removed at any time.
+impl OptInPart {
+    /// A hash of what it carries. An empty opt-in part has 0, because it may be removed at any time.
     fn hash(&self) -> u64 {
         if self.months.iter().all(|month| month.tracks.is_empty()) {
             return 0;
@@ -288,7 +291,7 @@ impl Month {
     }
 }
 
-/// The settings of a carrier that its owner's terms decide.
+/// The settings of an opt-in part that its owner's terms decide.
 pub fn terms_of(spec: &Spec) -> Spec {
     Spec {
         name: String::new(),
@@ -304,7 +307,7 @@ pub fn terms_of(spec: &Spec) -> Spec {
     }
 }
 
-/// What reports call a carrier. Seventy letters of any script fit into a display name.
+/// What reports call an opt-in part. Seventy letters of any script fit into a display name.
 fn display_name(artist: &str) -> String {
     if artist.is_empty() { "Opt-in".to_owned() } else { "Opt-in: ".chars().chain(artist.chars().take(70)).collect() }
 }

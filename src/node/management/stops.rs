@@ -1,7 +1,7 @@
-//! Gives carriers their *stops*, which say what the cluster's pause, a suspension, a block or the lack of a limit on
+//! Gives opt-in parts their *stops*, which say what the cluster's pause, a suspension, a block or the lack of a limit on
 //! listener cost keeps them from promoting. The export of opt-ins follows them.
 //!
-//! A leader compares a carrier with the directory when either has changed, and when it begins to lead.
+//! A leader compares an opt-in part with the directory when either has changed, and when it begins to lead.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,8 +16,8 @@ use andante_base::{
 };
 use andante_campaign::{
     book::{CampaignState, StoredCampaign},
-    carrier_names::carrier_prefix,
-    proto::{CarrierStops, SetBars, Spec, Stops, command::Kind},
+    opt_in_part_names::opt_in_part_prefix,
+    proto::{OptInPartStops, SetRestrictions, Spec, Stops, command::Kind},
     token::{campaign_key, track_key},
 };
 use andante_cluster::ShardId;
@@ -30,12 +30,12 @@ use crate::{Management, reports::explanation::why_unlimited};
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// The time that the node's copies of the blocks and the settings get to follow the directory.
 const FOLLOW_WAIT: Duration = Duration::from_millis(50);
-/// The carriers that are read under one lock of a book.
+/// The opt-in parts that are read under one lock of a book.
 const READ_AT_ONCE: usize = 64;
 /// One command has stops with about this many bytes at most.
 const COMMAND_BYTES: usize = 64 << 10;
 
-/// What stops carriers at one moment.
+/// What stops opt-in parts at one moment.
 struct Causes {
     for_all: Arc<TrackSet>,
     of_owners: Option<Arc<OwnerBlocks>>,
@@ -72,16 +72,16 @@ impl Causes {
     }
 }
 
-/// Tells the carriers in the shards that this node leads which of their tracks are blocked, or that all are stopped.
+/// Tells the opt-in parts in the shards that this node leads which of their tracks are blocked, or that all are stopped.
 pub(super) struct StopKeeper {
     management: Arc<Management>,
-    /// The causes with which all carriers agree, apart from the pending ones.
+    /// The causes with which all opt-in parts agree, apart from the pending ones.
     known: Causes,
-    /// The shards whose carriers must all be compared.
+    /// The shards whose opt-in parts must all be compared.
     gained: BTreeSet<ShardId>,
     /// The keys of the campaigns to compare.
     pending: BTreeSet<u64>,
-    /// Whether a round has run. The first one compares all carriers.
+    /// Whether a round has run. The first one compares all opt-in parts.
     has_run: bool,
 }
 
@@ -107,7 +107,7 @@ impl StopKeeper {
         !(is_current && self.gained.is_empty() && self.pending.is_empty())
     }
 
-    /// Corrects the stops in the shards that are `led`. A carrier stays pending if its shard does not answer.
+    /// Corrects the stops in the shards that are `led`. An opt-in part stays pending if its shard does not answer.
     pub(super) async fn round(&mut self, led: &BTreeSet<ShardId>) -> Result<(), String> {
         if !mem::replace(&mut self.has_run, true) {
             self.gained.clone_from(led);
@@ -116,7 +116,7 @@ impl StopKeeper {
         let gained = mem::take(&mut self.gained);
         let is_same = causes.is_same(&self.known);
         for shard in led.iter().filter(|shard| !is_same || gained.contains(shard)) {
-            self.note_carriers(*shard).await;
+            self.note_opt_in_parts(*shard).await;
         }
         self.known = causes;
         let differing = self.differing(led).await;
@@ -127,9 +127,9 @@ impl StopKeeper {
         let is_read = Box::pin(self.management.host().read_directory(Instant::now() + WAIT_MAX)).await.is_ok();
         sleep(FOLLOW_WAIT).await;
         let mut result = Ok(());
-        for (shard, carriers) in differing {
-            if !(is_read && self.write(shard, &carriers).await) {
-                self.pending.extend(carriers.iter().map(|carrier| carrier.key));
+        for (shard, opt_in_parts) in differing {
+            if !(is_read && self.write(shard, &opt_in_parts).await) {
+                self.pending.extend(opt_in_parts.iter().map(|opt_in_part| opt_in_part.key));
                 result = Err(if is_read {
                     format!("shard {} takes no write", shard.0)
                 } else {
@@ -140,9 +140,9 @@ impl StopKeeper {
         result
     }
 
-    async fn note_carriers(&mut self, shard: ShardId) {
+    async fn note_opt_in_parts(&mut self, shard: ShardId) {
         let Some(shard) = self.management.topology.shards.get(shard) else { return };
-        let prefix = carrier_prefix("");
+        let prefix = opt_in_part_prefix("");
         let mut after: Arc<str> = prefix.as_str().into();
         loop {
             checkpoint().await;
@@ -154,7 +154,7 @@ impl StopKeeper {
         }
     }
 
-    /// The pending carriers whose stops differ from the right ones.
+    /// The pending opt-in parts whose stops differ from the right ones.
     async fn differing(&mut self, led: &BTreeSet<ShardId>) -> BTreeMap<ShardId, Vec<Arc<CampaignState>>> {
         let topology = &self.management.topology;
         let mut differing = BTreeMap::<_, Vec<_>>::new();
@@ -162,29 +162,33 @@ impl StopKeeper {
             checkpoint().await;
             let id = topology.host.shard_of(key);
             let Some(shard) = topology.shards.get(id).filter(|_| led.contains(&id)) else { continue };
-            let stored = shard.book().stored(key).filter(StoredCampaign::is_carrier);
-            let Some(carrier) = stored.map(|stored| stored.state()) else { continue };
-            if self.known.stops_of(&carrier.spec) != *carrier.stops() {
-                differing.entry(id).or_default().push(carrier);
+            let stored = shard.book().stored(key).filter(StoredCampaign::is_opt_in_part);
+            let Some(opt_in_part) = stored.map(|stored| stored.state()) else { continue };
+            if self.known.stops_of(&opt_in_part.spec) != *opt_in_part.stops() {
+                differing.entry(id).or_default().push(opt_in_part);
             }
         }
         differing
     }
 
-    /// Gives carriers their present stops. Returns whether the shard has taken all of them.
+    /// Gives opt-in parts their present stops. Returns whether the shard has taken all of them.
     async fn write(&self, shard: ShardId, states: &[Arc<CampaignState>]) -> bool {
         let Management { shards, topology, .. } = &*self.management;
         let causes = Causes::now(&self.management);
-        let mut carriers = Vec::new();
+        let mut opt_in_parts = Vec::new();
         for state in states {
             checkpoint().await;
             let stops = Some(causes.stops_of(&state.spec));
-            carriers.push(CarrierStops { campaign: state.key, incarnation: state.incarnation, stops });
+            opt_in_parts.push(OptInPartStops { campaign: state.key, incarnation: state.incarnation, stops });
         }
-        let largest = carriers.iter().map(CarrierStops::encoded_len).max().unwrap_or(1);
-        for carriers in carriers.chunks(COMMAND_BYTES.div_ceil(largest)) {
-            let set = SetBars { carriers: carriers.to_vec(), now_ms: topology.clock.now_ms(), ..SetBars::default() };
-            if Box::pin(shards.write(shard, Kind::SetBars(set), "", Instant::now() + WAIT_MAX)).await.is_err() {
+        let largest = opt_in_parts.iter().map(OptInPartStops::encoded_len).max().unwrap_or(1);
+        for opt_in_parts in opt_in_parts.chunks(COMMAND_BYTES.div_ceil(largest)) {
+            let set = SetRestrictions {
+                opt_in_parts: opt_in_parts.to_vec(),
+                now_ms: topology.clock.now_ms(),
+                ..SetRestrictions::default()
+            };
+            if Box::pin(shards.write(shard, Kind::SetRestrictions(set), "", Instant::now() + WAIT_MAX)).await.is_err() {
                 return false;
             }
         }

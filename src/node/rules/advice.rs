@@ -51,7 +51,7 @@ pub fn of_low_cap(needed: &str, limit: &str) -> String {
 pub const OPT_IN_NO_LIMIT: &str =
     "Ask the operator to set `listener_cost_limit` or `surface_cost_limits`. Opt-ins bid only under a limit.";
 
-/// The technical advice for the carrier of an opt-in, if it differs from that for a campaign.
+/// The technical advice for the opt-in part of an opt-in, if it differs from that for a campaign.
 pub fn of_opt_in(condition: DeliveryCondition) -> Option<&'static str> {
     use DeliveryCondition::*;
     Some(match condition {

@@ -8,7 +8,7 @@ use andante_base::owners;
 use andante_campaign::{
     book::TrackRef,
     limits::OWNER_BYTES_MAX,
-    proto::{Bar, BarCause, Track, TrackChange},
+    proto::{Restriction, RestrictionCause, Track, TrackChange},
     spec::wrong_track,
 };
 use andante_files::value::{self, clean, fold};
@@ -66,21 +66,21 @@ impl Allowed {
 
     /// Says whether and why an owner may not promote the track with this id. `track` is the register's entry, if it has
     /// one. The result has no text from the track of another owner.
-    pub fn forbids(self, owner: &str, id: &str, track: Option<&Track>) -> Option<Bar> {
+    pub fn forbids(self, owner: &str, id: &str, track: Option<&Track>) -> Option<Restriction> {
         let is_own = track.is_some_and(|track| track.owner == owners::normal(owner));
         let (cause, reason) = match (self, track) {
-            (Self::Own, None) => (BarCause::Unknown, String::new()),
+            (Self::Own, None) => (RestrictionCause::Unknown, String::new()),
             (Self::Any, _) | (_, None) => return None,
-            (Self::Own, Some(_)) if !is_own => (BarCause::OtherOwner, String::new()),
+            (Self::Own, Some(_)) if !is_own => (RestrictionCause::OtherOwner, String::new()),
             (Self::NotOfOthers, Some(track)) if !is_own && !track.owner.is_empty() => {
-                (BarCause::OtherOwner, String::new())
+                (RestrictionCause::OtherOwner, String::new())
             }
             (_, Some(track)) => {
                 let reason = track.ineligible.as_ref()?;
-                (BarCause::Ineligible, if is_own { reason.clone() } else { String::new() })
+                (RestrictionCause::Ineligible, if is_own { reason.clone() } else { String::new() })
             }
         };
-        Some(Bar { track: id.to_owned(), cause: cause.into(), reason, since_ms: 0 })
+        Some(Restriction { track: id.to_owned(), cause: cause.into(), reason, since_ms: 0 })
     }
 }
 
@@ -232,7 +232,7 @@ impl Lookup {
     }
 
     /// Says whether and why an owner may not promote a result of [`Lookup::resolve`].
-    pub fn forbids(&self, allowed: Allowed, owner: &str, id: &str) -> Option<Bar> {
+    pub fn forbids(&self, allowed: Allowed, owner: &str, id: &str) -> Option<Restriction> {
         allowed.forbids(owner, id, self.named(id).first().copied())
     }
 
@@ -277,8 +277,8 @@ mod tests {
             (track("south", Some("secret")), ["not eligible", foreign, foreign]),
         ] {
             let why = |(own_tracks_only, is_opt_in)| {
-                let bar = Allowed::of(own_tracks_only, is_opt_in).forbids("north", "id", track.as_ref());
-                bar.map(|bar| bar.why()).unwrap_or_default()
+                let restriction = Allowed::of(own_tracks_only, is_opt_in).forbids("north", "id", track.as_ref());
+                restriction.map(|restriction| restriction.why()).unwrap_or_default()
             };
             let kinds = [(false, false), (false, true), (true, false)];
             assert_eq!(kinds.map(why), expected, "{track:?}");

@@ -36,6 +36,7 @@ mod home;
 mod incoming;
 mod jobs;
 mod monitor;
+mod observer;
 mod operation;
 mod opt_in;
 mod outcome;
@@ -47,9 +48,8 @@ mod server;
 mod track;
 mod validate_scores;
 mod watch;
-mod witness;
 
 pub mod http;
 
+pub use observer::CallObserver;
 pub use serve::{Listeners, ServeConfig, serve};
-pub use witness::Witness;

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use andante_api::v1::{self, Remark};
 use andante_base::{
     finding::Kind,
-    funnel::{Counts, STEPS, Step, WINDOW_MS},
+    funnel::{STEPS, Step, StepCounts, WINDOW_MS},
     records::{DuePlays, FunnelHistory, SurfaceFunnel},
 };
 use andante_cluster::{NodeId, directory::Directory};
@@ -50,8 +50,8 @@ fn has_collapsed(count: f64, usual: f64) -> bool {
 /// The recent traffic of one surface, or of all, on all nodes together.
 #[derive(Debug, Clone, Default)]
 struct Traffic {
-    window: Counts,
-    latest: Counts,
+    window: StepCounts,
+    latest: StepCounts,
     /// For each step, the cause from the node and the surface that have lost most, with the weight of that loss.
     causes: [(u64, String); STEPS],
     /// Whether that cause against placements is that the campaigns want none.
@@ -60,9 +60,9 @@ struct Traffic {
 
 impl Traffic {
     fn add(&mut self, funnel: &SurfaceFunnel) {
-        let counts = Counts::from_list(&funnel.counts);
+        let counts = StepCounts::from_list(&funnel.counts);
         self.window += counts;
-        self.latest += Counts::from_list(&funnel.latest_counts);
+        self.latest += StepCounts::from_list(&funnel.latest_counts);
         for (step, cause) in funnel.causes.iter().enumerate().take(STEPS).skip(1) {
             let loss = counts.0[step - 1] / counts.0[step].saturating_add(1);
             if !cause.is_empty() && loss >= self.causes[step].0 {

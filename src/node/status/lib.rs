@@ -1,7 +1,7 @@
 //! The status of a cluster, derived from the reports of its nodes. Pure.
 //!
 //! - [`judge`]: the tables and the verdict.
-//! - `troubles`: what is wrong in sentences, each with the command that comes next. `ailment`: what may be wrong with a
+//! - `findings`: what is wrong in sentences, each with the command that comes next. `node_finding`: what may be wrong with a
 //!   node that answers.
 //! - `balance`: nodes with too little or too much, and why the balancer waits.
 //! - `certificates`: certificates that have expired or will soon.
@@ -15,21 +15,21 @@
 //! - [`stuck`]: replicas that answer, but don't get what they lack.
 
 pub mod activity;
-mod ailment;
 mod balance;
 pub mod certificates;
 mod defaults;
 mod digests;
 pub mod disk_trend;
+mod findings;
 pub mod funnel;
 mod listener_cost;
 pub(crate) mod network;
+mod node_finding;
 pub mod operation;
 pub mod preview;
 mod progress;
 mod restart;
 mod safety;
-mod troubles;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,16 +41,16 @@ use andante_cluster::{
     report::{GroupReport, LeaderReport, LinkReport, NodeReport},
 };
 
-use self::{ailment::Ailment, certificates::Expiry, troubles::Shown};
 pub use self::{
     balance::REBALANCE,
     digests::{Difference, agrees, differences},
+    findings::{RECOVER, by},
     progress::stuck,
     restart::why_not_stop,
     safety::Safety,
-    troubles::{RECOVER, by},
     zones::critical_zones,
 };
+use self::{certificates::Expiry, findings::Shown, node_finding::NodeFinding};
 
 /// A replica that has not answered its leader for this long, several heartbeats, counts as not working.
 const FOLLOWS_WITHIN_MS: u64 = 3_000;
@@ -118,7 +118,7 @@ pub fn judge(seen: &Seen<'_>) -> GetClusterStatusResponse {
     let (health, mut verdict) = verdict(seen, &nodes, &shards, &root, &safety.in_words());
     let Safety { failures: survives, zones } = safety;
     let shown = Shown { seen, nodes: &nodes, shards: &shards, directory: &root };
-    let mut troubles = shown.troubles();
+    let mut troubles = shown.findings();
     let observed = funnel::Observed::new(directory, seen.conditions, seen.now_ms);
     let mut notes = Vec::from_iter(observed.finding(&funnel::history::read(directory)));
     notes.extend(shown.warnings());
@@ -180,7 +180,7 @@ fn node_status(seen: &Seen<'_>, shards: &[ShardStatus], id: NodeId, info: &NodeI
         zone: info.zone.clone(),
         cordon: info.cordon.clone().filter(|_| info.is_cordoned(seen.now_ms)).map(cordon),
         load: load_of(id, shards),
-        flaws: ailment::flaws_of(seen, id),
+        flaws: node_finding::flaws_of(seen, id),
         cpu_micros: condition.map_or(0, |condition| condition.cpu_micros),
         links: seen.reports.get(&id).into_iter().flatten().flat_map(|report| &report.links).map(link).collect(),
         calls: condition.into_iter().flat_map(|own| &own.calls).map(recent_calls).collect(),
@@ -284,7 +284,7 @@ fn replicas(leader: NodeId, report: &GroupReport, led: &LeaderReport, stuck: &St
             return ReplicaStatus { node_id, voter, lag_entries: 0, follows: true, stuck: false, unfit: false };
         }
         let follower = led.followers.iter().find(|follower| follower.node_id == node_id);
-        let answers = follower.is_some_and(|follower| follower.heard_ms_ago <= FOLLOWS_WITHIN_MS);
+        let answers = follower.is_some_and(|follower| follower.last_reply_ms_ago <= FOLLOWS_WITHIN_MS);
         let is_stuck = answers && stuck.contains(&(GroupId(report.group), node_id));
         ReplicaStatus {
             node_id,
@@ -384,8 +384,9 @@ fn flaws(seen: &Seen<'_>, nodes: &[NodeStatus], shards: &[ShardStatus], root: &S
     if lagging > 0 {
         flaws.push(format!("the catalog of {} behind", count_of(lagging, "node is", "nodes is")));
     }
-    let ailing = |ailment: Ailment| Some(ailment.of_nodes(&list(&|node| ailment.is_of(seen, node.node_id))?));
-    flaws.extend(Ailment::ALL.into_iter().filter_map(ailing));
+    let ailing =
+        |node_finding: NodeFinding| Some(node_finding.of_nodes(&list(&|node| node_finding.is_of(seen, node.node_id))?));
+    flaws.extend(NodeFinding::ALL.into_iter().filter_map(ailing));
     if seen.conditions.values().any(|condition| !condition.refused_copies.is_empty()) {
         flaws.push("a node that was started from copied data was refused".to_owned());
     }

@@ -31,7 +31,7 @@ pub fn stuck(before: &Reports, now: &Reports) -> Stuck {
 fn is_stuck(follower: &FollowerReport, last_log: u64, before: &LeaderReport, last_log_before: u64) -> bool {
     let earlier = before.followers.iter().find(|earlier| earlier.node_id == follower.node_id);
     let lacks = last_log.saturating_sub(follower.matched);
-    follower.heard_ms_ago <= FOLLOWS_WITHIN_MS
+    follower.last_reply_ms_ago <= FOLLOWS_WITHIN_MS
         // A snapshot arrives as a whole.
         && follower.snapshot_bytes == 0
         && follower.matched < last_log_before
@@ -45,8 +45,8 @@ mod tests {
     use super::*;
 
     /// What the leader of one group, node 1, says of node 2.
-    fn report(term: u64, last_log: u64, matched: u64, heard_ms_ago: u64, snapshot_bytes: u64) -> Reports {
-        let follower = FollowerReport { node_id: 2, matched, heard_ms_ago, snapshot_bytes, ..Default::default() };
+    fn report(term: u64, last_log: u64, matched: u64, last_reply_ms_ago: u64, snapshot_bytes: u64) -> Reports {
+        let follower = FollowerReport { node_id: 2, matched, last_reply_ms_ago, snapshot_bytes, ..Default::default() };
         let leader = LeaderReport { voters: vec![1, 2], followers: vec![follower], ..Default::default() };
         let group = GroupReport { group: 1, term, last_log, leader: Some(leader), ..Default::default() };
         [(1, Ok(NodeReport { node_id: 1, groups: vec![group], ..Default::default() }))].into()

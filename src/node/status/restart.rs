@@ -64,7 +64,7 @@ mod tests {
     use andante_api::v1::{Cordon, Link, Remark, ReplicaStatus};
 
     use super::*;
-    use crate::ailment::Ailment;
+    use crate::node_finding::NodeFinding;
 
     /// Three nodes, of which those in `following` are in sync.
     fn status(following: &[NodeId]) -> GetClusterStatusResponse {
@@ -90,7 +90,7 @@ mod tests {
         let mut detoured = status(&[1, 2, 3]);
         detoured.nodes[0].links = vec![Link { node_id: 3, up: true, via_node_id: 2 }];
         let mut one_unfit = status(&[1, 2, 3]);
-        one_unfit.nodes[1].flaws.push(Ailment::DiskFull.name().into());
+        one_unfit.nodes[1].flaws.push(NodeFinding::DiskFull.name().into());
         assert_eq!(may_stop(&one_unfit), [false, true, false, false]);
         let mut from_older_node = status(&[1, 2, 3]);
         from_older_node.nodes[2].error = "connection refused".into();

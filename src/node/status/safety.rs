@@ -6,8 +6,8 @@ use andante_api::v1::{GetClusterStatusResponse, NodeStatus, ReplicaStatus, Shard
 use andante_cluster::NodeId;
 
 use super::{
-    ailment::{Ailment, DISK_STALLED},
     is_in_step,
+    node_finding::{DISK_STALLED, NodeFinding},
 };
 
 /// Which voters count towards a majority. Each standard includes those before it.
@@ -23,7 +23,8 @@ pub(super) enum Standard {
 
 /// Whether a majority must do without this node. Elections tolerate a disk that is only slow.
 pub(super) fn is_unreliable(node: &NodeStatus) -> bool {
-    let severe = [Ailment::OtherData.name(), Ailment::DiskFull.name(), Ailment::FailingLink.name(), DISK_STALLED];
+    let severe =
+        [NodeFinding::OtherData.name(), NodeFinding::DiskFull.name(), NodeFinding::FailingLink.name(), DISK_STALLED];
     node.flaws.iter().any(|flaw| severe.contains(&flaw.as_str()))
 }
 

@@ -45,10 +45,10 @@ fn reports(nodes: u64, followers: &[(NodeId, u64, u64)]) -> Reports {
                 load: None,
                 followers: followers
                     .iter()
-                    .map(|&(node_id, lag, heard_ms_ago)| FollowerReport {
+                    .map(|&(node_id, lag, last_reply_ms_ago)| FollowerReport {
                         node_id,
                         matched: 100_000 - lag,
-                        heard_ms_ago,
+                        last_reply_ms_ago,
                         ..Default::default()
                     })
                     .collect(),

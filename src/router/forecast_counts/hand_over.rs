@@ -6,7 +6,7 @@ use std::{
 };
 
 use andante_campaign::{
-    forecast::{Counts, PARTS, ROW_BYTES},
+    forecast::{ForecastCounts, PARTS, ROW_BYTES},
     proto::CountedTraffic,
 };
 use andante_cluster::{NodeId, host::Host};
@@ -24,7 +24,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(60);
 const ROWS_AT_ONCE: usize = 2_000;
 
 /// The counts that other nodes are sending, each with the number of its next part.
-pub(super) type Arriving = BTreeMap<NodeId, (u32, Counts)>;
+pub(super) type Arriving = BTreeMap<NodeId, (u32, ForecastCounts)>;
 
 impl Counters {
     /// Waits for a decommission of this node, until the task is aborted.
@@ -55,7 +55,7 @@ impl Counters {
         let deadline = Instant::now() + HAND_OVER_TIMEOUT;
         for receiver in receivers(host) {
             if self.send_all(host, receiver, deadline).await.is_some() {
-                *self.counts.lock() = Counts::new(self.rows_max);
+                *self.counts.lock() = ForecastCounts::new(self.rows_max);
                 self.is_changed.store(true, Relaxed);
                 return self.save().await;
             }
@@ -95,7 +95,7 @@ impl Counters {
             return None;
         }
         let mut counts = match number {
-            0 => Counts::restore(CountedTraffic::decode(&*content).ok()?, self.rows_max, self.clock.now_ms())?,
+            0 => ForecastCounts::restore(CountedTraffic::decode(&*content).ok()?, self.rows_max, self.clock.now_ms())?,
             _ => earlier.filter(|(next, _)| *next == number)?.1,
         };
         if content.is_empty() {

@@ -1,7 +1,7 @@
 //! Counts reports in the funnel.
 
 use andante_api::v1::{OutcomeEvent, OutcomeKind, OutcomeResult, OutcomeStatus};
-use andante_base::funnel::{Counts, Step};
+use andante_base::funnel::{Step, StepCounts};
 use andante_campaign::limits::MIN_STREAM_DEFAULT_MS;
 
 use crate::{
@@ -14,11 +14,11 @@ impl Router {
     pub(super) fn count_report_in_funnel(&self, surface: u16, event: &OutcomeEvent, result: &OutcomeResult) {
         use OutcomeStatus::*;
         let surface = Surface::Numbered(surface);
-        let unused = Counts::of([(Step::Reports, 1)]);
-        let skipped = Counts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Unbilled, 1)]);
-        let played = Counts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Played, 1), (Step::Unbilled, 1)]);
-        let billed = Counts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Played, 1), (Step::Billed, 1)]);
-        let unplayed = |counts: Counts, cause: &'static str| {
+        let unused = StepCounts::of([(Step::Reports, 1)]);
+        let skipped = StepCounts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Unbilled, 1)]);
+        let played = StepCounts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Played, 1), (Step::Unbilled, 1)]);
+        let billed = StepCounts::of([(Step::Reports, 1), (Step::Heard, 1), (Step::Played, 1), (Step::Billed, 1)]);
+        let unplayed = |counts: StepCounts, cause: &'static str| {
             self.funnels.count_loss(surface, counts, Step::Played, || Cause::Text(cause.into()));
         };
         match (result.status(), event.kind()) {

@@ -2,7 +2,7 @@
 
 use andante_actor::cell::{BidContext, OptInAccess, ScoreQuery};
 use andante_api::CANDIDATES_MAX;
-use andante_campaign::{guardrails::History, listener_cost::Ceiling, opt_in::OptInTerms};
+use andante_campaign::{guardrails::ListenerHistory, listener_cost::Ceiling, opt_in::OptInTerms};
 use andante_cluster::ShardId;
 use tonic::Status;
 
@@ -38,7 +38,7 @@ impl Router {
             }
         };
         // The calling node applies the caps if it has the history, so an empty one lets every bid pass.
-        let history = request.has_history.then(History::default);
+        let history = request.has_history.then(ListenerHistory::default);
         let query = ScoreQuery {
             history: history.as_ref(),
             typical_relevance: request.typical_relevance,

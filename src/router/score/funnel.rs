@@ -1,7 +1,7 @@
 //! Counts in the funnel how far a request has got.
 
 use andante_api::v1::DecisionReason;
-use andante_base::funnel::{Counts, Step};
+use andante_base::funnel::{Step, StepCounts};
 
 use super::{explain::detail, scoring::Scoring, take::Placed};
 use crate::{
@@ -18,7 +18,7 @@ impl Router {
     pub(super) fn count_in_funnel<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placed: &Placed) {
         let Scoring { call, candidates, surface, .. } = scoring;
         let surface = Surface::Named(&call.fields.surface, surface.hash);
-        let mut counts = Counts::of([(Step::Requests, 1)]);
+        let mut counts = StepCounts::of([(Step::Requests, 1)]);
         let length = scoring.organic.length();
         let own_tracks = if call.fields.own_slate { length } else { 0 };
         if placed.placements.is_empty()

@@ -4,7 +4,7 @@
 
 use andante_api::v1;
 use andante_base::work::Counted;
-use andante_campaign::{guardrails::History, token::surface_hash};
+use andante_campaign::{guardrails::ListenerHistory, token::surface_hash};
 use tokio::time::Instant;
 
 use super::{
@@ -112,7 +112,7 @@ impl Router {
     }
 }
 
-fn history(call: &SlateCall) -> Option<History> {
+fn history(call: &SlateCall) -> Option<ListenerHistory> {
     call.history.as_ref().map(|given| history_of(given.campaigns(), &given.times_ms, given.keeps_measured))
 }
 

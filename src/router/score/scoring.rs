@@ -8,7 +8,7 @@ use andante_actor::{
 };
 use andante_api::v1::DecisionReason;
 use andante_base::blocked::OwnerBlocks;
-use andante_campaign::{guardrails::History, merge::Bid, slate::Organic};
+use andante_campaign::{guardrails::ListenerHistory, merge::Bid, slate::Organic};
 use andante_cluster::ShardId;
 
 use super::{
@@ -58,7 +58,7 @@ pub(super) struct Asked<'a> {
     pub(super) call: &'a SlateCall,
     pub(super) kind: Kind<'a>,
     pub(super) surface: Surface,
-    pub(super) history: Option<&'a History>,
+    pub(super) history: Option<&'a ListenerHistory>,
 }
 
 /// A request in progress. `L` borrows the catalog's lists, or owns them once other nodes must be asked.

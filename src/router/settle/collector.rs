@@ -90,10 +90,10 @@ impl Collector {
         let held = state.held.entry(leader).or_insert_with(|| {
             self.rescheduled.notify_one();
             let departure = batching::next_departure(leader, self.clock.now_ms());
-            Held { jobs: BTreeMap::new(), departure, urgency: Urgency::Patient }
+            Held { jobs: BTreeMap::new(), departure, urgency: Urgency::Batched }
         });
         held.jobs.entry(shard).or_default().push(job);
-        if held.urgency == Urgency::Patient && state.outcomes >= queue_capacity(ENOUGH_OUTCOMES) {
+        if held.urgency == Urgency::Batched && state.outcomes >= queue_capacity(ENOUGH_OUTCOMES) {
             state.hurry();
             self.rescheduled.notify_one();
         }
@@ -217,7 +217,7 @@ mod tests {
             let mut batches = collector.depart(Instant::now());
             assert_eq!(batches.is_empty(), waits, "{count} {flushes}");
             batches.extend(collector.depart(latest));
-            assert!(batches.iter().all(|(_, _, urgency)| (*urgency == Urgency::Patient) == waits));
+            assert!(batches.iter().all(|(_, _, urgency)| (*urgency == Urgency::Batched) == waits));
             assert_eq!(batches.iter().map(|(_, batch, _)| batch.size()).sum::<usize>(), count);
         }
         collector.state.lock().in_flight = UNSETTLED_MAX;

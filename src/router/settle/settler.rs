@@ -110,7 +110,7 @@ impl Settler {
         let ask = async {
             let mut trace: HashMap<String, String> = HashMap::new();
             continue_trace(&mut trace);
-            let ends_period = urgency == Urgency::Patient;
+            let ends_period = urgency == Urgency::Batched;
             let outcomes = outcomes.to_vec();
             let settle = v1::SettleRequest { shard: shard.0, outcomes, timeout_micros, trace, ends_period };
             let question = v1::Question { question: Some(question::Question::Settle(settle)) };
@@ -216,7 +216,7 @@ impl Settler {
     async fn settle_for_peer(&self, settle: v1::SettleRequest, now: Instant) -> SettleResult {
         let deadline = now + Duration::from_micros(settle.timeout_micros).min(TIMEOUT_MAX);
         let span = CallSpan::of_node(SETTLE, &settle.trace);
-        let urgency = if settle.ends_period { Urgency::Patient } else { Urgency::Immediate };
+        let urgency = if settle.ends_period { Urgency::Batched } else { Urgency::Immediate };
         let result = match self.proposer(ShardId(settle.shard)) {
             // If another node leads by now, the proposer forwards them.
             Some(proposer) => proposer.settle(settle.outcomes, urgency, deadline).await,

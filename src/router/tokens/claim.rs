@@ -11,7 +11,7 @@ use andante_api::v1::ClaimStatus;
 use andante_base::feature;
 
 use andante_campaign::{
-    guardrails::History,
+    guardrails::ListenerHistory,
     lift::Method,
     proto::{Kind, Outcome},
     quote::Quote,
@@ -51,7 +51,7 @@ pub(crate) struct ClaimOptions {
 pub(crate) struct Claim {
     pub(crate) options: ClaimOptions,
     /// The listener's history, with the tokens that the claim has got so far.
-    pub(crate) history: Option<History>,
+    pub(crate) history: Option<ListenerHistory>,
 }
 
 /// A quote that is not decided yet, with its position in the request.

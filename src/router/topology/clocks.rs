@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use andante_base::clock::Witness;
+use andante_base::clock::ClockReading;
 use andante_cluster::NodeId;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -22,13 +22,13 @@ const FIRST_CLOCKS_EVERY: Duration = Duration::from_millis(200);
 
 /// What other nodes have said about the verified time since the previous round.
 #[derive(Default)]
-pub(super) struct Witnesses(Mutex<BTreeMap<NodeId, Witness>>);
+pub(super) struct ClockReadings(Mutex<BTreeMap<NodeId, ClockReading>>);
 
 impl Topology {
     /// Records the clock in another node's answer to a call that was sent at this monotonic time.
     pub(crate) fn note_clock(&self, node: NodeId, wall_ms: u64, verified_ms: u64, sent_ms: u64) {
         self.clock.record_reading(node, wall_ms, sent_ms);
-        self.witnesses.0.lock().insert(node, witness(Some(verified_ms)));
+        self.clock_readings.0.lock().insert(node, reading(Some(verified_ms)));
     }
 }
 
@@ -41,13 +41,13 @@ pub(super) async fn follow_clocks(topology: Arc<Topology>) {
         let others: BTreeSet<_> = directory.nodes.keys().copied().filter(|node| *node != topology.me).collect();
         topology.clock.set_others(&others);
         let unverified_ms = topology.clock.unverified_ms();
-        let heard = std::mem::take(&mut *topology.witnesses.0.lock());
-        let ask = async |node: NodeId| match heard.get(&node) {
-            Some(witness) => *witness,
+        let received = std::mem::take(&mut *topology.clock_readings.0.lock());
+        let ask = async |node: NodeId| match received.get(&node) {
+            Some(reading) => *reading,
             None => read_clock(&topology, node).await,
         };
-        let witnesses = join_all(others.into_iter().map(ask).collect::<Vec<_>>()).await;
-        topology.clock.learn_verified(&witnesses);
+        let clock_readings = join_all(others.into_iter().map(ask).collect::<Vec<_>>()).await;
+        topology.clock.learn_verified(&clock_readings);
         if topology.clock.unverified_ms() < unverified_ms {
             // Campaigns may be due for purging now.
             topology.shards.iter().for_each(|shard| shard.mark_due_dirty());
@@ -56,16 +56,18 @@ pub(super) async fn follow_clocks(topology: Arc<Topology>) {
     }
 }
 
-async fn read_clock(topology: &Topology, node: NodeId) -> Witness {
+async fn read_clock(topology: &Topology, node: NodeId) -> ClockReading {
     let sent_ms = topology.clock.monotonic_ms();
-    let Ok(vitals) = topology.links.vitals(node, Instant::now() + CLOCKS_EVERY).await else { return Witness::Silent };
+    let Ok(vitals) = topology.links.vitals(node, Instant::now() + CLOCKS_EVERY).await else {
+        return ClockReading::Silent;
+    };
     topology.clock.record_reading(node, vitals.wall_ms, sent_ms);
-    witness(vitals.verified_ms)
+    reading(vitals.verified_ms)
 }
 
-fn witness(verified_ms: Option<u64>) -> Witness {
+fn reading(verified_ms: Option<u64>) -> ClockReading {
     match verified_ms {
-        None | Some(0) => Witness::New,
-        Some(verified_ms) => Witness::Verified(verified_ms),
+        None | Some(0) => ClockReading::New,
+        Some(verified_ms) => ClockReading::Verified(verified_ms),
     }
 }

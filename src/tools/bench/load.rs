@@ -55,10 +55,10 @@ struct Measurement {
     mix: Mix,
     /// The end of the warm-up. Requests that are due earlier are not counted.
     start: Instant,
-    counts: Mutex<Counts>,
+    counts: Mutex<LoadCounts>,
 }
 
-struct Counts {
+struct LoadCounts {
     slates: Slates,
     billed: u64,
     micros_by_second: Vec<Histogram<u64>>,
@@ -93,7 +93,7 @@ impl Load {
     pub async fn measure(&self, rate_per_s: f64, tell: &(dyn Fn(Progress<'_>) + Sync)) -> anyhow::Result<Trial> {
         tell(Progress::Measuring(rate_per_s));
         let micros_by_second = vec![Histogram::new(2)?; self.length.as_secs_f64().ceil() as usize];
-        let counts = Mutex::new(Counts { slates: Slates::default(), billed: 0, micros_by_second });
+        let counts = Mutex::new(LoadCounts { slates: Slates::default(), billed: 0, micros_by_second });
         let now = Instant::now();
         let start = now + self.warm_up;
         let end = now + self.warm_up + self.length;
@@ -111,7 +111,7 @@ impl Load {
         sending?;
         let cpu_after = self.cpu_micros().await;
 
-        let Counts { slates, billed, micros_by_second } = &*measurement.counts.lock();
+        let LoadCounts { slates, billed, micros_by_second } = &*measurement.counts.lock();
         let sent = slates.sent();
         let cpu_micros = cpu_before.zip(cpu_after).and_then(|(before, after)| after.checked_sub(before));
         let trial = Trial {

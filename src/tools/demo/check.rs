@@ -26,7 +26,7 @@ pub use self::verdict::{Mistake, Verdict};
 use self::{
     command::TeamCommand,
     faults::Faults,
-    record::{NodeWitness, Record},
+    record::{NodeObserver, Record},
 };
 use super::{
     Progress,
@@ -72,10 +72,10 @@ pub async fn run(
 ) -> anyhow::Result<Verdict> {
     progress.enter("forming the cluster");
     let record = Arc::new(Mutex::new(Record::default()));
-    let witnesses = (0..NODES).map(|node| Arc::new(NodeWitness { node, record: record.clone() }) as _).collect();
+    let observers = (0..NODES).map(|node| Arc::new(NodeObserver { node, record: record.clone() }) as _).collect();
     // A test may skip every track, which must not stop its placements.
     let settings = Settings { skip_margin: 1.0, ..Settings::default() };
-    let extras = Extras { settings, shards: Some(SHARDS), pages: None, witnesses };
+    let extras = Extras { settings, shards: Some(SHARDS), pages: None, observers };
     let starting = Box::pin(LocalCluster::start(&Env::production, dir, NODES, extras));
     let mut cluster = stop.run_until_cancelled(starting).await.context(STOPPED)??;
     let addresses = cluster.addresses();

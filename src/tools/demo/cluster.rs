@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use andante_api::v1::{NodeStatus, OperationSpec, ShardStatus, StartOperationRequest};
 use andante_server::{
-    handlers::{self, Listeners, ServeConfig, Witness},
+    handlers::{self, CallObserver, Listeners, ServeConfig},
     node::{Node, NodeConfig, PeerConfig},
 };
 
@@ -50,7 +50,7 @@ pub(super) struct Extras {
     pub(super) shards: Option<u32>,
     pub(super) pages: Option<MakePages>,
     /// One for each node, or none.
-    pub(super) witnesses: Vec<Arc<dyn Witness>>,
+    pub(super) observers: Vec<Arc<dyn CallObserver>>,
 }
 
 /// Nodes with their gRPC APIs.
@@ -144,8 +144,8 @@ impl LocalCluster {
                 Listeners::bind(&member.env, *address, http).await.context("cannot listen on a loopback port")?;
             *address = listeners.grpc_addr();
             let pages = self.extras.pages.map(|make| make(&member.env, auth)).transpose()?;
-            let witness = self.extras.witnesses.get(i).cloned();
-            let config = ServeConfig { pages, witness, auth, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
+            let observer = self.extras.observers.get(i).cloned();
+            let config = ServeConfig { pages, observer, auth, ..ServeConfig::plain(MAX_CONNECTIONS, DRAIN) };
             let node = node.clone();
             let env = member.env.clone();
             let stopped = Box::pin(stop.clone().cancelled_owned());

@@ -118,7 +118,7 @@ impl Showcase {
         let clock = Arc::new(LaggingClock::new(env().clock, options.days * DAY_MS));
         let env = || Env { clock: clock.clone(), ..env() };
         let settings = Settings { tick_ms: TICK_MS, ..Settings::default() };
-        let extras = Extras { settings, shards: Some(SHARDS), pages: Some(options.pages), witnesses: Vec::new() };
+        let extras = Extras { settings, shards: Some(SHARDS), pages: Some(options.pages), observers: Vec::new() };
         let cluster = LocalCluster::start(&env, dir, options.nodes, extras).await?;
         let connect = |addresses: &[String]| {
             Client::production(ClientConfig::new(addresses.to_vec()))

@@ -8,7 +8,7 @@ use super::{
     optimum::Sample,
     record::Balance,
     survey::Popularity,
-    visit::{Candidate, History, Request, Slate, Visit},
+    visit::{Candidate, PlayedTracks, Request, Slate, Visit},
     world::{World, is_scaled},
 };
 
@@ -112,7 +112,7 @@ pub struct CampaignResult {
 /// The finished parts of a recorded visit that goes on.
 #[derive(Default)]
 struct OpenVisit {
-    history: History,
+    history: PlayedTracks,
     /// The tracks that the listener has heard earlier than the recording has them.
     ahead: HashSet<u32>,
     /// The parts that have begun, and those that have ended.
@@ -203,7 +203,7 @@ impl<'a> Hearing<'a> {
     }
 
     /// Counts the plays that a visit has gained and lost. A track that only came later in the visit has lost nothing.
-    fn end(&mut self, request: &Request, History { mut organic, mut heard }: History) {
+    fn end(&mut self, request: &Request, PlayedTracks { mut organic, mut heard }: PlayedTracks) {
         let world = self.world;
         let is_streamed = |candidate: &Candidate| world.is_streamed(request.number, *candidate);
         let is_outsider = |track: u32| world.owners(request, track).next().is_none() && !world.is_carried(track);

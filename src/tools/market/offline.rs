@@ -11,7 +11,7 @@ use andante_actor::{
 };
 use andante_api::v1::ClaimStatus;
 use andante_campaign::{
-    guardrails::History,
+    guardrails::ListenerHistory,
     listener_cost::{CostMeter, Limits},
     markets::typical_shape,
     merge::{Bid, chance},
@@ -62,7 +62,7 @@ struct Market<'a> {
     sources: BTreeMap<[usize; 3], Source>,
     record: Record<'a>,
     /// The promotions that the rankers have stored, by listener.
-    histories: BTreeMap<usize, History>,
+    histories: BTreeMap<usize, ListenerHistory>,
     /// The slates whose claims are not all decided, and the time of the next attempt.
     waiting: Vec<Draft>,
     retry_ms: u64,
@@ -90,7 +90,7 @@ struct Draft {
     source: [usize; 3],
     query: ScoreQuery<'static>,
     /// The listener's history with the placements so far, if the request carries it.
-    history: Option<History>,
+    history: Option<ListenerHistory>,
     /// The relevance that has the value 1 in the record.
     unit: f64,
     /// The winners that still need a token, and their places in the lines of their cells. A winner names its campaign by
@@ -115,7 +115,8 @@ impl<'a> Market<'a> {
             KnownWeek::Typical => typical_shape(&["GB"]),
             KnownWeek::Learned => world.week.clone(),
         });
-        let specs = world.campaigns.iter().map(|plan| &plan.spec).chain(&world.carriers).chain(&world.thrifty).cloned();
+        let specs =
+            world.campaigns.iter().map(|plan| &plan.spec).chain(&world.opt_in_parts).chain(&world.thrifty).cloned();
         let earlier = history::campaign(world);
         let from_ms = earlier.as_ref().map_or(world.start_ms, |spec| spec.start_ms);
         let mut cluster = Cluster::new(options.nodes, specs.clone().chain(earlier.clone()), known_week, from_ms)?;
@@ -160,7 +161,7 @@ impl<'a> Market<'a> {
         if self.paid_streams > 0.0 {
             report.allocation.booking_gain_share = Some(self.gained_streams / self.paid_streams);
         }
-        let artists = self.world.carriers.len();
+        let artists = self.world.opt_in_parts.len();
         let opt_ins = (artists > 0).then(|| OptIns {
             artists,
             plays: (0..artists).map(|at| self.cluster.balance(balances.len() + at).billed).sum(),
@@ -426,7 +427,7 @@ impl<'a> Market<'a> {
         for &(winner, token, at_ms) in &draft.placed {
             let campaign = winner.campaign as usize;
             let candidate = request.candidates[winner.candidate as usize];
-            let is_unheard = tracks.iter().skip(draft.visit.patience).any(|at| *at == winner.candidate);
+            let is_unheard = tracks.iter().skip(draft.visit.depth).any(|at| *at == winner.candidate);
             let mut fate = if is_unheard { Some(Fate::UNHEARD) } else { self.world.fate(request.number, candidate) };
             if let Some(shocks) = &self.options.shocks {
                 let placed_ms = at_ms - self.world.start_ms;

@@ -89,7 +89,7 @@ impl Situation {
     }
 
     /// The most tracks that the listener hears in the visit with this number.
-    pub(super) fn patience(self, seed: u64, visit: u64) -> usize {
+    pub(super) fn depth(self, seed: u64, visit: u64) -> usize {
         match self {
             Self::LeavingListeners => 1 + (1.0 - uniform(seed, visit, LEAVE)).log(STAYS) as usize,
             _ => usize::MAX,

@@ -104,7 +104,7 @@ impl Slate {
 
 /// What a listener has heard so far, and what they would have heard without promotion.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct PlayedTracks {
     pub(super) organic: Vec<Candidate>,
     /// Each track has the campaign that placed it.
     pub(super) heard: Vec<(Candidate, Option<usize>)>,
@@ -120,27 +120,27 @@ pub(super) struct Visit {
     /// The slates of the visit's earlier parts.
     pub(super) slates_before: usize,
     /// The further tracks after which the listener leaves.
-    pub(super) patience: usize,
+    pub(super) depth: usize,
     /// Its organic tracks are those of all its slates from the start.
-    pub(super) history: History,
+    pub(super) history: PlayedTracks,
 }
 
 impl Visit {
-    pub(super) fn new(request: Request, slates: usize, length: usize, patience: usize) -> Self {
-        let organic = request.slate(patience.min(slates * length), []);
+    pub(super) fn new(request: Request, slates: usize, length: usize, depth: usize) -> Self {
+        let organic = request.slate(depth.min(slates * length), []);
         let organic = organic.iter().map(|at| request.candidates[*at as usize]).collect();
-        let history = History { organic, heard: Vec::new() };
-        Self { request, slates_done: 0, slates, slates_before: 0, patience, history }
+        let history = PlayedTracks { organic, heard: Vec::new() };
+        Self { request, slates_done: 0, slates, slates_before: 0, depth, history }
     }
 
     /// Plays a slate. Returns whether another one follows.
     pub(super) fn hear(&mut self, slate: &Slate) -> bool {
         let candidates = &mut self.request.candidates;
-        let heard = slate.tracks.iter().take(self.patience);
+        let heard = slate.tracks.iter().take(self.depth);
         self.history.heard.extend(heard.map(|at| (candidates[*at as usize], slate.payer(*at))));
-        self.patience = self.patience.saturating_sub(slate.tracks.len());
+        self.depth = self.depth.saturating_sub(slate.tracks.len());
         self.slates_done += 1;
-        if self.slates_done == self.slates || self.patience == 0 {
+        if self.slates_done == self.slates || self.depth == 0 {
             return false;
         }
         let unheard = (0..).zip(&*candidates).filter(|(at, _)| !slate.tracks.contains(at));

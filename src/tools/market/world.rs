@@ -99,11 +99,11 @@ pub(super) struct World {
     pub(super) campaigns: Vec<Plan>,
     /// The campaigns of each track.
     pub(super) promoted: Vec<Vec<usize>>,
-    /// The carriers of the opt-ins. In a cluster, their positions follow those of the campaigns.
-    pub(super) carriers: Vec<Spec>,
-    /// The position of each track's carrier.
+    /// The opt-in parts of the opt-ins. In a cluster, their positions follow those of the campaigns.
+    pub(super) opt_in_parts: Vec<Spec>,
+    /// The position of each track's opt-in part.
     carried: Vec<Option<usize>>,
-    /// The campaigns of a thrifty label, which follow the carriers, and the position of each track's one.
+    /// The campaigns of a thrifty label, which follow the opt-in parts, and the position of each track's one.
     pub(super) thrifty: Vec<Spec>,
     hoarded: Vec<Option<usize>>,
     /// The id of each track, and its key as cells know it.
@@ -198,7 +198,7 @@ impl World {
         let generated_visits = (options.requests as f64 / mean_slates(options)).round() as u64;
         let mut world = World {
             campaigns: Vec::new(),
-            carriers: Vec::new(),
+            opt_in_parts: Vec::new(),
             carried: vec![None; track_ids.len()],
             thrifty: Vec::new(),
             hoarded: vec![None; track_ids.len()],
@@ -248,13 +248,13 @@ impl World {
         for (spec, tracks) in
             situation.thrifty_campaigns(&by_plays, |tracks, plays| self.default_spec(tracks, plays, 0))
         {
-            let position = self.campaigns.len() + self.carriers.len() + self.thrifty.len();
+            let position = self.campaigns.len() + self.opt_in_parts.len() + self.thrifty.len();
             tracks.into_iter().for_each(|track| self.hoarded[track] = Some(position));
             self.thrifty.push(spec);
         }
     }
 
-    /// Groups the tracks into artists, and gives some of them a carrier.
+    /// Groups the tracks into artists, and gives some of them an opt-in part.
     fn draw_opt_ins(&mut self) {
         const ARTIST_TRACKS: usize = 5;
         const OPT_IN: u64 = 0x0b7;
@@ -264,16 +264,16 @@ impl World {
                 continue;
             }
             for track in tracks {
-                self.carried[*track] = Some(self.campaigns.len() + self.carriers.len());
+                self.carried[*track] = Some(self.campaigns.len() + self.opt_in_parts.len());
             }
             let hold_ms = (HOLD_DEFAULT_MS / self.options.speed).max(HOLD_MIN_MS);
             let name = format!("market-artist-{artist}");
             let spec = Spec { owner: name.clone(), name, hold_ms, ..self.default_spec(tracks, 0, 0) };
-            self.carriers.push(spec.into_opt_in());
+            self.opt_in_parts.push(spec.into_opt_in());
         }
     }
 
-    /// The positions of a track's campaigns, of its carrier and of the thrifty label's campaign.
+    /// The positions of a track's campaigns, of its opt-in part and of the thrifty label's campaign.
     pub(super) fn bidders(&self, track: u32) -> impl Iterator<Item = usize> {
         self.promoted[track as usize]
             .iter()
@@ -431,7 +431,7 @@ impl World {
     /// Whether the optimum uses this request.
     pub(super) fn is_sampled(&self, request: &Request) -> bool {
         // The optimum knows only campaigns with a budget, and only sorted slates.
-        if !self.carriers.is_empty() || self.options.own_slates {
+        if !self.opt_in_parts.is_empty() || self.options.own_slates {
             return false;
         }
         let slates = (self.visits as f64 * mean_slates(&self.options)) as u64;
@@ -534,8 +534,8 @@ impl World {
         let goes_on =
             |slate: &u64| uniform(self.options.seed, number << 8 | slate, SLATES) * self.options.slates >= 1.0;
         let slates = 1 + (1..SLATES_MAX as u64).take_while(goes_on).count();
-        let patience = self.options.situation.map_or(usize::MAX, |of| of.patience(self.options.seed, number));
-        Visit::new(self.request(number), slates, self.slate_length(), patience)
+        let depth = self.options.situation.map_or(usize::MAX, |of| of.depth(self.options.seed, number));
+        Visit::new(self.request(number), slates, self.slate_length(), depth)
     }
 
     /// The parts of the visit with this number.

@@ -9,7 +9,7 @@ use andante_api::v1::{Campaign, GetServerInfoResponse, Role};
 use andante_base::{
     access,
     rpc::Pool,
-    work::{Place, Tenant, Workload},
+    work::{Permit, Tenant, Workload},
 };
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use andante_cluster::env::CallerEnv;
@@ -38,8 +38,8 @@ use super::{
 const CALL_MAX: Duration = Duration::from_secs(10);
 /// The deadline for reading one campaign. It is long enough for its shard to elect a new leader.
 const LOOKUP_MAX: Duration = Duration::from_secs(4);
-/// The longest wait for a place.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The longest wait for a permit.
+const PERMIT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The largest form without a file. An edit sends a campaign twice, as it was and as it was typed, and both copies
 /// must fit even with the most tracks.
@@ -67,7 +67,7 @@ pub(super) struct Visit {
     is_repeatable: bool,
     workload: Arc<Workload>,
     tenant: Tenant,
-    _place: Arc<Place>,
+    _permit: Arc<Permit>,
 }
 
 impl FromRequestParts<Arc<Console>> for Visit {
@@ -86,8 +86,8 @@ impl FromRequestParts<Arc<Console>> for Visit {
         }
         let tenant = Tenant::of_token(&info.token_name, &info.owners, info.roles.contains(&Role::Operator.into()));
         let workload = Arc::clone(&console.workload);
-        let place = Arc::new(admit(&workload, Pool::Pages, tenant).await?);
-        request.extensions.insert(Arc::clone(&place));
+        let permit = Arc::new(admit(&workload, Pool::Pages, tenant).await?);
+        request.extensions.insert(Arc::clone(&permit));
         let query = Fields::of_query(&request.uri);
         let path = request.uri.path().to_owned();
         Ok(Self {
@@ -99,23 +99,23 @@ impl FromRequestParts<Arc<Console>> for Visit {
             is_repeatable: request.method.is_safe(),
             workload,
             tenant,
-            _place: place,
+            _permit: permit,
         })
     }
 }
 
-async fn admit(workload: &Workload, pool: Pool, tenant: Tenant) -> Result<Place, Problem> {
-    let admitted = workload.admit(pool, tenant, PATIENCE).await;
+async fn admit(workload: &Workload, pool: Pool, tenant: Tenant) -> Result<Permit, Problem> {
+    let admitted = workload.admit(pool, tenant, PERMIT_WAIT_MAX).await;
     admitted.map_err(|refused| Problem::new(StatusCode::SERVICE_UNAVAILABLE, refused.to_string()))
 }
 
-/// The body of a request. It breaks off if it stalls while its visit holds a place that is needed.
+/// The body of a request. It breaks off if it stalls while its visit holds a permit that is needed.
 pub(super) fn body(mut request: Request) -> Body {
-    let Some(place) = request.extensions_mut().remove::<Arc<Place>>() else { return request.into_body() };
+    let Some(permit) = request.extensions_mut().remove::<Arc<Permit>>() else { return request.into_body() };
     let chunks =
-        stream::try_unfold((request.into_body().into_data_stream(), place), |(mut chunks, place)| async move {
-            let chunk = place.unless_stalled(chunks.next()).await?.transpose()?;
-            Ok::<_, BoxError>(chunk.map(|chunk| (chunk, (chunks, place))))
+        stream::try_unfold((request.into_body().into_data_stream(), permit), |(mut chunks, permit)| async move {
+            let chunk = permit.unless_stalled(chunks.next()).await?.transpose()?;
+            Ok::<_, BoxError>(chunk.map(|chunk| (chunk, (chunks, permit))))
         });
     Body::from_stream(chunks.fuse())
 }
@@ -146,7 +146,7 @@ pub(super) async fn connect(
     credential: Credential<'_>,
 ) -> Result<(Client, GetServerInfoResponse), Problem> {
     // Until the token is checked, all visitors are one tenant.
-    let _place = admit(&console.workload, Pool::Logins, Tenant::OPERATOR).await?;
+    let _permit = admit(&console.workload, Pool::Logins, Tenant::OPERATOR).await?;
     let (token, person) = match credential {
         Credential::Token(token) => (token.map(str::to_owned), None),
         Credential::Person(person) => (None, Some(person)),
@@ -174,8 +174,8 @@ impl Visit {
         self.may(Role::Campaign) && (self.changeable.is_empty() || self.changeable.iter().any(is_own))
     }
 
-    /// Waits for a place among the node's uploads.
-    pub(super) async fn admit_upload(&self) -> Result<Place, Problem> {
+    /// Waits for a permit among the node's uploads.
+    pub(super) async fn admit_upload(&self) -> Result<Permit, Problem> {
         admit(&self.workload, Pool::Uploads, self.tenant).await
     }
 

@@ -190,7 +190,7 @@ struct Round {
 
 /// The totals of a cluster and its rankers. A log entry counts once, although every replica writes it.
 #[derive(Clone, Copy)]
-struct Counts {
+struct FlowCounts {
     requests: f64,
     placements: f64,
     billings: f64,
@@ -199,7 +199,7 @@ struct Counts {
     disk_bytes: f64,
 }
 
-impl Counts {
+impl FlowCounts {
     fn since(self, before: Self) -> Self {
         Self {
             requests: self.requests - before.requests,
@@ -276,13 +276,13 @@ impl Side {
         })
     }
 
-    fn counts(&self) -> anyhow::Result<Counts> {
+    fn counts(&self) -> anyhow::Result<FlowCounts> {
         let metric = |name| {
             let values = self.cluster.members.iter().map(|member| member.metric(name));
             values.sum::<Option<f64>>().with_context(|| format!("a node lacks {name}"))
         };
         let counted = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
-        Ok(Counts {
+        Ok(FlowCounts {
             requests: counted(&self.rankers.sent),
             placements: counted(&self.rankers.placements),
             billings: counted(&self.rankers.billings),

@@ -86,7 +86,7 @@ impl Caller<'_> {
         (lasting.join(" "), export.records.len() - lasting.len())
     }
 
-    async fn carrier(&self, name: &str) -> v1::Campaign {
+    async fn opt_in_part(&self, name: &str) -> v1::Campaign {
         let request = v1::GetCampaignRequest { name: name.into(), deleted: false };
         let response: v1::GetCampaignResponse = self.call(Method::GetCampaign, request).await.expect("gets");
         response.campaign.expect("is always set")
@@ -125,7 +125,7 @@ async fn a_label_has_one_selection_within_its_terms() {
     label.select(&SelectionChange { from_next_month: true, ..replace.clone() }, "b/Y c e").await.expect("changes");
     assert_eq!(label.months().await, "a b c d | b c e");
 
-    // The carriers take neither credit nor quota, and the label reaches them only through its selection.
+    // The opt-in parts take neither credit nor quota, and the label reaches them only through its selection.
     let paid = CampaignSpec {
         owner: "label".into(),
         budget_micros: 1_000_000,
@@ -149,9 +149,9 @@ async fn a_label_has_one_selection_within_its_terms() {
     assert!(operator.import(edited).await.is_some());
     let terms = OwnerTerms { max_opt_in_tracks: Some(1), max_boost_cap: Some(0.25), ..OwnerTerms::default() };
     assert_eq!(operator.set_terms("label", terms).await.misfit_count, 1, "only the paid campaign does not fit");
-    let carrier = label.carrier(&name).await;
-    let shown = carrier.spec.expect("is always set");
-    assert_eq!(carrier.opt_in_artist.as_deref(), Some("X"));
+    let opt_in_part = label.opt_in_part(&name).await;
+    let shown = opt_in_part.spec.expect("is always set");
+    assert_eq!(opt_in_part.opt_in_artist.as_deref(), Some("X"));
     assert_eq!((shown.boost_cap, shown.budget_micros, shown.goal_plays, shown.end_ms), (0.25, 0, 0, 0));
     assert_eq!(label.exported().await, ("a//label b//label c//label d//label".into(), 0));
 
@@ -233,7 +233,7 @@ async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_them
 
     let billable = v1::BillableKind::Impression.into();
     operator.set_terms("", OwnerTerms { max_boost_cap: Some(0.25), billable, ..OwnerTerms::default() }).await;
-    while operator.carrier(&name).await.spec.map(|spec| (spec.boost_cap, spec.billable)) != Some((0.25, billable)) {
+    while operator.opt_in_part(&name).await.spec.map(|spec| (spec.boost_cap, spec.billable)) != Some((0.25, billable)) {
         assert!(Instant::now() < deadline, "the default terms did not arrive");
         wait_a_moment().await;
     }
@@ -242,7 +242,7 @@ async fn opt_ins_follow_the_default_terms_the_late_window_and_the_rights_by_them
         .change_cluster_settings(|settings| settings.late_window_ms = 86_400_000, None, deadline)
         .await
         .expect("sets");
-    while operator.carrier(&name).await.spec.expect("is always set").late_window_ms() != 86_400_000 {
+    while operator.opt_in_part(&name).await.spec.expect("is always set").late_window_ms() != 86_400_000 {
         assert!(Instant::now() < deadline, "the late window did not arrive");
         wait_a_moment().await;
     }

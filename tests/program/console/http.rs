@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use andante_testkit::until::PATIENCE;
+use andante_testkit::until::WAIT_MAX;
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
     pki_types::{CertificateDer, pem::PemObject as _},
@@ -76,7 +76,7 @@ impl Visitor {
         self.headers.iter().for_each(|(name, value)| write!(request, "{name}: {value}\r\n").expect("a string grows"));
         let request = request + "\r\n" + body;
         let stream = TcpStream::connect(self.address).expect("the node listens");
-        stream.set_read_timeout(Some(PATIENCE)).and(stream.set_write_timeout(Some(PATIENCE))).expect("timeouts");
+        stream.set_read_timeout(Some(WAIT_MAX)).and(stream.set_write_timeout(Some(WAIT_MAX))).expect("timeouts");
         let reply = match &self.tls {
             Some(config) => {
                 let connection = ClientConnection::new(config.clone(), self.address.ip().into()).expect("TLS begins");

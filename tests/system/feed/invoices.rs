@@ -45,13 +45,13 @@ fn amount(micros: i64) -> String {
     format!("{}", micros as f64 / 1e6)
 }
 
-struct History {
+struct InvoiceHistory {
     plays: Plays,
     books: [Account; 3],
     rng: StdRng,
 }
 
-impl History {
+impl InvoiceHistory {
     /// Restarts the node in the second week of a month of 2027.
     fn go_to(&mut self, month: u32, faketime: &str) {
         let now_s = UNIX_EPOCH.elapsed().expect("a time after 1970").as_secs() as i64;
@@ -166,7 +166,7 @@ fn play(seed: u64) {
     let Some(faketime) = or_skip(test, found) else { return };
     let setup = Mode { shards: 2, ..Mode::counted() }.setup(1).with_args(&["--set", "settings.close_grace_ms=0"]);
     let node = || Plays::without_campaigns(Cluster::stopped(setup.clone()));
-    let mut history = History { plays: node(), books: Default::default(), rng: StdRng::seed_from_u64(seed) };
+    let mut history = InvoiceHistory { plays: node(), books: Default::default(), rng: StdRng::seed_from_u64(seed) };
     let first_exported = history.rng.random_range(3..=5);
     for month in 3..=5 {
         history.go_to(month, faketime.trim());

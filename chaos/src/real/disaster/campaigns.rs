@@ -7,7 +7,7 @@ use andante_client::Client;
 use andante_tools::verify::workload;
 use anyhow::{bail, ensure};
 
-use crate::{ledger::Books, real::patience::until};
+use crate::{ledger::Books, real::wait::until};
 
 /// No campaign of the ordinary load has such a high number.
 const AMPLE: Range<usize> = 10_000..10_004;

@@ -15,7 +15,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::real::{patience::PATIENCE, setup::Setup};
+use crate::real::{setup::Setup, wait::WAIT_MAX};
 
 /// The files and folders, relative to the commands' working directory.
 const TARGET: &str = "backups";
@@ -80,7 +80,7 @@ impl<'a> Commands<'a> {
     /// Runs a command to its end, and returns what it has printed.
     async fn run(&self, args: &[&str], exit_codes: &[i32]) -> anyhow::Result<String> {
         let line = format!("andante {}", args.join(" "));
-        let ended = timeout(PATIENCE, self.command(args).output()).await;
+        let ended = timeout(WAIT_MAX, self.command(args).output()).await;
         let output = ended.with_context(|| format!("`{line}` did not end"))??;
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         let stderr = String::from_utf8_lossy(&output.stderr);

@@ -20,7 +20,7 @@ use super::{campaigns::PLAYED, now_ms};
 use crate::{
     dice::Dice,
     ledger::{Answer, Books, Ledger, Loss, Tally, Terms},
-    real::patience::{PATIENCE, until},
+    real::wait::{WAIT_MAX, until},
 };
 
 const SLATE_PAUSE: Duration = Duration::from_millis(150);
@@ -129,7 +129,7 @@ impl Player {
     pub(super) async fn stop(&self) -> anyhow::Result<()> {
         self.stop.cancel();
         let task = self.task.lock().take().context("the ranker was stopped before")?;
-        timeout(PATIENCE, task).await.context("the batcher has not delivered its queue")???;
+        timeout(WAIT_MAX, task).await.context("the batcher has not delivered its queue")???;
         self.judge_answers()
     }
 

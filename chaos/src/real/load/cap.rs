@@ -9,7 +9,7 @@ use super::{
     label::{AMPLE, FREQUENCY_CAP, OPT_IN_TRACK},
     ranker::{self, Call, Ranker},
 };
-use crate::real::patience::until;
+use crate::real::wait::until;
 
 pub(super) struct CappedListener {
     request: RankRequest,

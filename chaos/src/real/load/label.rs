@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 
 use crate::real::{
     operator::{LARGE_OWNER, large_tracks},
-    patience::{PATIENCE, until},
+    wait::{WAIT_MAX, until},
 };
 
 const DAY_MS: u64 = 86_400_000;
@@ -74,7 +74,7 @@ impl Label {
     /// Makes all calls to the first node, because another one may not know the previous change yet.
     pub(super) async fn set_up(config: &ClientConfig) -> anyhow::Result<Self> {
         let addresses = vec![config.addresses[0].clone()];
-        let config = ClientConfig { addresses, deadlines: Deadlines::each(PATIENCE), ..config.clone() };
+        let config = ClientConfig { addresses, deadlines: Deadlines::each(WAIT_MAX), ..config.clone() };
         let operator = Client::production(config.clone())?;
         register_tracks(&operator).await.context("the tracks were not registered")?;
         until(async || set_up_cluster(&operator).await).await.context("the currency was not set")?;

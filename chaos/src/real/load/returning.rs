@@ -13,7 +13,7 @@ use super::{
     label::{AMPLE, FREQUENCY_CAP},
     ranker::{self, Ranker},
 };
-use crate::real::patience::{until, within};
+use crate::real::wait::{until, within};
 
 /// A listener comes back this often.
 pub(super) const VISITS: u32 = 2 * FREQUENCY_CAP;

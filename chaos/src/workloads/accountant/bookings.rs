@@ -86,7 +86,7 @@ impl Accountant<'_> {
         if exceeds {
             let refusal = caller.ask(&create).await.err().map(|status| reason_of(&status));
             equal("the refusal of a booking beyond the credit", &refusal.as_deref(), &Some(reason::OWNER_LIMIT))?;
-            self.client.witness.markers.hit("booking-refused-by-credit");
+            self.client.monitor.markers.hit("booking-refused-by-credit");
             self.pay_for(owner, budget_micros).await?;
         }
         if self.dice.one_in(2) {
@@ -132,7 +132,7 @@ impl Accountant<'_> {
         let label = self.admit(BUYER).await?;
         label.get(&self.update(spec, &["budget_micros", "end_ms"])).await?;
         self.dismiss(&label).await?;
-        self.client.witness.markers.hit("new-owner-raised-budget");
+        self.client.monitor.markers.hit("new-owner-raised-budget");
         self.check_unchanged(SELLER, &before).await?;
         let covers_late_play = before.free_micros() <= Some(self.books.free_micros(SELLER) - PRICE_MICROS);
         equal("whether the seller's credit covers its silent token", &covers_late_play, &true)

@@ -37,13 +37,13 @@ impl Accountant<'_> {
             client.desk.order(Order::StopFirstNode).await;
             paid_ms = self.pay_in_vain(&reference).await?;
             client.desk.order(Order::RecoverFirstNode).await;
-            client.witness.markers.hit("accounts-recovered");
+            client.monitor.markers.hit("accounts-recovered");
         } else if keeps_tokens {
             let backup = self.read_snapshots().await;
             paid_ms = self.pay_in_vain(&reference).await?;
             client.desk.order(Order::FormNewCluster).await;
             restore::restore(&self.caller, backup, false).await?;
-            client.witness.markers.hit("accounts-restored-with-tokens");
+            client.monitor.markers.hit("accounts-restored-with-tokens");
         } else {
             let backup = self.back_up().await?;
             paid_ms = self.pay_in_vain(&reference).await?;
@@ -51,7 +51,7 @@ impl Accountant<'_> {
             self.restore(backup).await?;
             self.visit.lost_tokens = true;
             self.lose_late_plays().await?;
-            client.witness.markers.hit("accounts-restored");
+            client.monitor.markers.hit("accounts-restored");
         }
         // For a moment, the status may still show the restore instead.
         let is_paused = async || {

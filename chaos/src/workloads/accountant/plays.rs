@@ -109,10 +109,10 @@ impl Accountant<'_> {
             if play.price_micros > 0 {
                 equal("whether a month is final before its last paid play", &is_final, &false)?;
                 if !super::today().starts_with(&self.visit.month) {
-                    self.client.witness.markers.hit("month-awaited-late-play");
+                    self.client.monitor.markers.hit("month-awaited-late-play");
                 }
             } else if is_final {
-                self.client.witness.markers.hit("play-in-closed-month");
+                self.client.monitor.markers.hit("play-in-closed-month");
             }
             self.bill(&play).await?;
         }

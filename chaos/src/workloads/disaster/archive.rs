@@ -55,7 +55,7 @@ impl Target {
             match next {
                 Ok(segment) => latest = segment,
                 Err(Missed::Entries(shard)) => {
-                    client.witness.line(client.true_ms(), &format!("the archive has missed entries of shard {shard}"));
+                    client.monitor.line(client.true_ms(), &format!("the archive has missed entries of shard {shard}"));
                     latest = Segment::start(client.plan.shards);
                     is_linked = false;
                 }
@@ -80,9 +80,9 @@ impl Target {
             return false;
         }
         known.has_backup = true;
-        client.witness.line(client.true_ms(), "a backup is made");
+        client.monitor.line(client.true_ms(), "a backup is made");
         if self.newest.replace(backup).is_some() {
-            client.witness.markers.hit("archive-begun-again");
+            client.monitor.markers.hit("archive-begun-again");
         }
         true
     }

@@ -148,7 +148,7 @@ impl Credit {
             for _ in 0..SLATES {
                 expect_placement(caller, RUNNING, std::slice::from_ref(&self.campaign)).await?;
             }
-            caller.client.witness.markers.hit("uncovered-owner-stayed-paused");
+            caller.client.monitor.markers.hit("uncovered-owner-stayed-paused");
         }
         // The last restored payment is among those that are repeated, and must count once.
         let restored = self.read_paid_micros(caller).await? / PAYMENT_MICROS;

@@ -84,7 +84,7 @@ fn read_files(client: &Client, mut files: Vec<Vec<u8>>, tears_file: bool) -> Che
         if Segment::decode(&last).is_ok() {
             return Err(format!("a file that was cut off after {} bytes is read as a whole one", last.len()));
         }
-        client.witness.markers.hit("torn-file-ignored");
+        client.monitor.markers.hit("torn-file-ignored");
     }
     files.iter().map(|file| Segment::decode(file)).collect()
 }

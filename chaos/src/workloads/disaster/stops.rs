@@ -111,7 +111,7 @@ impl Stops {
                 }
             };
             equal(&format!("whether the restored cluster has {stop:?}"), &is_stopped, &true)?;
-            caller.client.witness.markers.hit(marker);
+            caller.client.monitor.markers.hit(marker);
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The real stores on disks that are traced, fail or fill up. These tests need `strace` and `unshare`.
 
-#[path = "../common.rs"]
+#[path = "../common/common.rs"]
 mod common;
 mod probe;
 mod real_disks;

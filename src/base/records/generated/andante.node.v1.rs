@@ -496,7 +496,7 @@ pub struct BackupSchedule {
     pub keeper: ::prost::alloc::string::String,
     /// When the scheduler last reported, in UTC milliseconds.
     #[prost(uint64, tag = "3")]
-    pub heard_ms: u64,
+    pub received_ms: u64,
     /// When the schedule was reported for the first time, UTC milliseconds.
     #[prost(uint64, tag = "4")]
     pub since_ms: u64,

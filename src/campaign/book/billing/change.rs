@@ -79,8 +79,8 @@ pub(super) enum Counter {
 /// What the frequency cap learns about the token.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CapCount {
-    Heard,
-    NotHeard,
+    Played,
+    NotPlayed,
 }
 
 impl Counter {

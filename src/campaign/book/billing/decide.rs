@@ -213,9 +213,9 @@ fn cap_count(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rul
     if !token.has_frequency_cap || token.is_capped_at_claim || outcome.lacks_listener() || outcome.has_history {
         None
     } else if action == Action::Release || is_forgotten {
-        Some(CapCount::NotHeard)
+        Some(CapCount::NotPlayed)
     } else {
-        (rules.counts_listeners && !marks.is_heard()).then_some(CapCount::Heard)
+        (rules.counts_listeners && !marks.is_played()).then_some(CapCount::Played)
     }
 }
 

@@ -6,8 +6,8 @@ use crate::{
     book::{
         Book,
         allowance::{Allowance, Marks},
+        cap_plays::groups::FrequencyLimit,
         delete::DeletedCampaign,
-        heard::groups::FrequencyLimit,
         limits::TIME_MAX_MS,
         tails::{self, Found, remembered::Fate},
     },

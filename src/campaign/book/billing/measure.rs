@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Rules, find::Place};
 use crate::{
-    book::{Book, heard::groups::FrequencyLimit, history::buckets::Count},
+    book::{Book, cap_plays::groups::FrequencyLimit, history::buckets::Count},
     proto::Outcome,
 };
 

@@ -68,7 +68,7 @@ impl Book {
             self.changes.meta = true;
         }
         if let Some(count) = change.cap {
-            self.count_for_cap(at, outcome, (count == CapCount::Heard).then_some(now_ms), rules.recording);
+            self.count_for_cap(at, outcome, (count == CapCount::Played).then_some(now_ms), rules.recording);
         }
         if token.has_late_window && token.fate == Fate::Unused && !matches!(token.place, Place::Open(_)) {
             if matches!(change.mark, Some(Mark::Fate(_))) {

@@ -7,9 +7,9 @@ use crate::{
         Book, CampaignState,
         allowance::Note,
         archive::CHECKED,
-        carriers::changes::{self as carried, TRACK_FIELDS},
         histories::{self, changed_fields},
         history::{Dimension, Tally},
+        opt_in_parts::changes::{self as carried, TRACK_FIELDS},
     },
     proto::{
         AccountEntry, Adjustment, Caller, Campaign, Description, FeedEvent, FeedRow, FieldChange, Kind, Outcome,

@@ -12,7 +12,7 @@ use std::{
 use prost::Message as _;
 
 use super::{
-    History, Member,
+    Member, SpendHistory,
     rows::{Dimension, OTHER, RowKey, Rows, Tally},
     sketch::{self, Audience, Sketch},
     span::{Span, Spans},
@@ -235,7 +235,7 @@ impl OwnerPart<'_> {
     }
 }
 
-impl History {
+impl SpendHistory {
     /// The part of each owner in a period. Its tracks and its unrecorded tally add up to the owner's days. For all time,
     /// that tally also has the opening row.
     pub fn parts(&self, period: &Spans) -> Vec<OwnerPart<'_>> {

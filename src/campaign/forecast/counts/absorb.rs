@@ -1,12 +1,12 @@
 //! Adds the counts of a node that leaves the cluster to those of one that stays.
 
-use super::{Counts, draw};
+use super::{ForecastCounts, draw};
 use crate::{
     forecast::{row::WINDOWS, table::PARTS},
     proto::{CountedSource, CountedWindow},
 };
 
-impl Counts {
+impl ForecastCounts {
     /// Adds the counts of a node that has seen other requests in the same time. The longer history keeps its windows.
     pub fn absorb(&mut self, mut other: Self) {
         if (other.traffic.observed_ms, other.traffic.windows.len())

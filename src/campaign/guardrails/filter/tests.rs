@@ -56,8 +56,8 @@ fn only_what_was_heard_counts_on_after_an_outcome() {
     assert!(stage.admit(1, 0) && !stage.admit(1, 0));
     stage.0.reported(1, (1, 0), None);
     assert!(stage.admit(1, 0), "the first token was released");
-    let mut book = Heard::default();
-    let page = book.add(Play { listener: 1, heard_ms: 20 }, stage.0.limit, true);
+    let mut book = CapPlays::default();
+    let page = book.add(Play { listener: 1, played_ms: 20 }, stage.0.limit, true);
     stage.0.reported(1, (1, 1), Some((&book, page)));
     stage.0.closed(1);
     assert!(!stage.admit(1, 119) && stage.admit(1, 120), "the second was heard");
@@ -75,11 +75,11 @@ fn a_token_that_is_never_reported_counts_until_its_allowance_closes() {
 #[test]
 fn a_listener_who_cannot_be_remembered_is_refused_for_that_reason() {
     let limit = FrequencyLimit { cap: 1, window_ms: 100 };
-    let mut heard = Heard::default();
+    let mut cap_plays = CapPlays::default();
     for listener in 0..768 {
-        heard.add(Play { listener, heard_ms: 0 }, limit, true);
+        cap_plays.add(Play { listener, played_ms: 0 }, limit, true);
     }
-    let filter = FrequencyFilter { heard, ..FrequencyFilter::new(limit) };
+    let filter = FrequencyFilter { cap_plays, ..FrequencyFilter::new(limit) };
     let checked = [0, 768, u64::MAX].map(|listener| filter.room(listener, 0));
     assert_eq!(checked, [Err(Capped::Listener), Err(Capped::Full), Ok(1)]);
 }

@@ -25,7 +25,7 @@ pub(super) struct Play {
     pub(super) token: Outcome,
     pub(super) track: &'static str,
     /// Whether a report of its stream came in time, even if no money was free.
-    pub(super) is_heard: bool,
+    pub(super) is_played: bool,
     pub(super) owner: String,
     pub(super) price_micros: u64,
     pub(super) day: u32,
@@ -165,7 +165,7 @@ impl Books {
                 *reach.dues.entry((play.owner.clone(), play.track.into())).or_default() +=
                     play.price_micros.cast_signed();
             }
-            if play.is_heard && is_kept(play) && heard.insert((&play.owner, play.token.listener)) {
+            if play.is_played && is_kept(play) && heard.insert((&play.owner, play.token.listener)) {
                 *reach.listeners.entry(play.owner.clone()).or_default() += 1;
             }
         }

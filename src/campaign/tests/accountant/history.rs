@@ -54,7 +54,7 @@ pub(super) const SITUATIONS: [&str; 17] = [
     "final statement with money",
 ];
 
-pub(super) struct History {
+pub(super) struct Scenario {
     rng: StdRng,
     product: Product,
     books: Books,
@@ -70,7 +70,7 @@ pub(super) struct History {
     faults: Vec<Fault>,
 }
 
-impl History {
+impl Scenario {
     pub(super) fn new(seed: u64, level: u32) -> Self {
         let product = Product::new(u64::from(FIRST_DAY) * DAY_MS + 30 * MINUTE_MS, level >= 5);
         let (books, named, backup, finals, seen, faults) = Default::default();
@@ -282,7 +282,7 @@ impl History {
             self.books.place(Play {
                 campaign: at,
                 track,
-                is_heard: false,
+                is_played: false,
                 token: Outcome {
                     campaign: granted.campaign,
                     incarnation: granted.incarnation,
@@ -393,7 +393,7 @@ impl History {
         };
         require(fate == expected, kind, details)?;
         self.books.plays[position].fate = fate;
-        self.books.plays[position].is_heard |= !is_reversal && fate != play.fate;
+        self.books.plays[position].is_played |= !is_reversal && fate != play.fate;
         self.see("late play", status == Status::BilledLate);
         self.see("late play of a former owner", status == Status::BilledLate && has_changed_hands);
         self.see("late play of a deleted campaign", status == Status::BilledLate && campaign.is_deleted);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 use andante_campaign::{
     book::{Book, CampaignState, EntryForm, Loss},
     day::{DAY_MS, HOUR_MS},
-    history::{Audience, Dimension, History, Member, Spans},
+    history::{Audience, Dimension, Member, Spans, SpendHistory},
     proto::{
         Allowance, Caller, CloseExpired, Command, Day, FeedCommand, FeedRow, Grant, Holder, LostTime, Outcome,
         OutcomeStatus, OwnerCommand, Refusal, Reply, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse,
@@ -28,7 +28,7 @@ pub(super) struct Product {
 /// What a report reads.
 pub(super) struct Statements<'a> {
     product: &'a Product,
-    histories: Vec<(History, Option<Arc<CampaignState>>)>,
+    histories: Vec<(SpendHistory, Option<Arc<CampaignState>>)>,
 }
 
 impl Product {

@@ -1,15 +1,16 @@
 //! Draws logs in which a few campaigns meet all commands, with retries, wrong clocks and mistakes.
 
 use andante_campaign::{
-    book::{Book, EntryForm, RegisterPage, TrackRef, carriers::owner_key},
+    book::{Book, EntryForm, RegisterPage, TrackRef, opt_in_parts::owner_key},
     day::DAY_MS,
     proto::{
-        AccountChange, AccountEntry, Adjustment, Allowance, Author, Bar, BarCause, Caller, CampaignBars, CarrierStops,
-        Checkpoint, Command, Content, Control, Create, CreateMany, Day, Delete, FeedBatch, Fence, FieldChange,
-        Kind as OutcomeKind, LostTime, NextMonth, OptIn, OptInFence, OptInTargets, Outcome, OwnerCommand, Recall,
-        RegisterChange, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Reverse, RightsNotice, SetBars,
-        SetCarriers, SetShardTime, SetState, Settle, Shrink, Spec, State, StatementPart, Stops, Tick, TrackChange,
-        Update, command::Kind, feed_command::Action, owner_command, restore::Step,
+        AccountChange, AccountEntry, Adjustment, Allowance, Author, Caller, CampaignRestrictions, Checkpoint, Command,
+        Content, Control, Create, CreateMany, Day, Delete, FeedBatch, Fence, FieldChange, Kind as OutcomeKind,
+        LostTime, NextMonth, OptIn, OptInFence, OptInPartStops, OptInTargets, Outcome, OwnerCommand, Recall,
+        RegisterChange, Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, Restriction, RestrictionCause, Reverse,
+        RightsNotice, SetOptInParts, SetRestrictions, SetShardTime, SetState, Settle, Shrink, Spec, State,
+        StatementPart, Stops, Tick, TrackChange, Update, command::Kind, feed_command::Action, owner_command,
+        restore::Step,
     },
     token::{TRACK_MASK, campaign_key, track_key},
     traffic::HOUR_MS,
@@ -24,8 +25,8 @@ const LEVEL: u32 = 8;
 /// The book has no calendar, so the months of a log can all have this length.
 const MONTH_DAYS: u32 = 31;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
-/// From level 6 on, only opt-ins use this name, so that a log has a carrier most of the time.
-const CARRIER: &str = "e";
+/// From level 6 on, only opt-ins use this name, so that a log has an opt-in part most of the time.
+const OPT_IN_PART: &str = "e";
 const OWNERS: [&str; 2] = ["north", "south"];
 
 /// Some weeks at the latest level.
@@ -129,7 +130,7 @@ impl Draw {
                 69..72 if level >= 6 => self.stops(),
                 92..96 if level >= 5 => self.opt_in(),
                 96 | 97 if level >= 5 => self.register(),
-                98 if level >= 5 => self.bars(),
+                98 if level >= 5 => self.restrictions(),
                 99 if level >= 5 => drop(self.recorder.apply(Kind::Fence(Fence { stamp: self.recorder.now_ms }))),
                 _ => {
                     let settle = self.settle();
@@ -213,31 +214,45 @@ impl Draw {
         self.recorder.apply(Kind::Notice(notice));
     }
 
-    /// Sets or lifts the stops of the campaigns that may be carriers.
+    /// Sets or lifts the stops of the campaigns that may be opt-in parts.
     fn stops(&mut self) {
-        let mut carriers = Vec::new();
-        for name in [NAMES[2], NAMES[3], CARRIER] {
+        let mut opt_in_parts = Vec::new();
+        for name in [NAMES[2], NAMES[3], OPT_IN_PART] {
             let Some(state) = self.recorder.book.campaign_by_name(name).cloned() else { continue };
             let stops = Stops { all: self.one_in(4), tracks: self.some_tracks() };
             let incarnation = state.incarnation + u32::from(self.one_in(8));
-            carriers.push(CarrierStops { campaign: state.key, incarnation, stops: self.one_in(2).then_some(stops) });
+            opt_in_parts.push(OptInPartStops {
+                campaign: state.key,
+                incarnation,
+                stops: self.one_in(2).then_some(stops),
+            });
         }
-        self.recorder.apply(Kind::SetBars(SetBars { carriers, now_ms: self.recorder.now_ms, ..SetBars::default() }));
+        self.recorder.apply(Kind::SetRestrictions(SetRestrictions {
+            opt_in_parts,
+            now_ms: self.recorder.now_ms,
+            ..SetRestrictions::default()
+        }));
     }
 
     fn some_tracks(&mut self) -> Vec<String> {
         TRACKS.iter().filter(|_| self.one_in(3)).map(|track| (*track).into()).collect()
     }
 
-    fn bars(&mut self) {
+    fn restrictions(&mut self) {
         let name = self.pick(&NAMES);
         let Some(state) = self.recorder.book.campaign_by_name(name).cloned() else { return };
-        let cause = self.pick(&[BarCause::Unknown, BarCause::OtherOwner, BarCause::Ineligible]).into();
-        let bar = |track: &&str| Bar { track: (*track).into(), cause, ..Bar::default() };
-        let bars = TRACKS.iter().filter(|_| self.one_in(2)).map(bar).collect();
+        let cause =
+            self.pick(&[RestrictionCause::Unknown, RestrictionCause::OtherOwner, RestrictionCause::Ineligible]).into();
+        let restriction = |track: &&str| Restriction { track: (*track).into(), cause, ..Restriction::default() };
+        let restrictions = TRACKS.iter().filter(|_| self.one_in(2)).map(restriction).collect();
         let revision = state.revision + u64::from(self.one_in(8));
-        let campaigns = vec![CampaignBars { campaign: state.key, incarnation: state.incarnation, revision, bars }];
-        self.recorder.apply(Kind::SetBars(SetBars { campaigns, now_ms: self.recorder.now_ms, ..SetBars::default() }));
+        let campaigns =
+            vec![CampaignRestrictions { campaign: state.key, incarnation: state.incarnation, revision, restrictions }];
+        self.recorder.apply(Kind::SetRestrictions(SetRestrictions {
+            campaigns,
+            now_ms: self.recorder.now_ms,
+            ..SetRestrictions::default()
+        }));
     }
 
     fn repeat(&mut self) {
@@ -518,12 +533,12 @@ impl Draw {
         self.recorder.apply(Kind::Adjust(adjustment));
     }
 
-    /// Raises the fence of an opt-in, or creates or changes a carrier.
+    /// Raises the fence of an opt-in, or creates or changes an opt-in part.
     fn opt_in(&mut self) {
         let name = self.pick(&NAMES[2..]);
         let now_ms = self.recorder.now_ms;
         let owner = OWNERS[0];
-        let name = if self.level >= 6 && self.one_in(3) { CARRIER } else { name };
+        let name = if self.level >= 6 && self.one_in(3) { OPT_IN_PART } else { name };
         let fence = OptInFence { owner: owner_key(owner), stamp: now_ms - self.pick(&[0, 0, 0, DAY_MS]) };
         if self.one_in(5) {
             return drop(self.recorder.apply(Kind::FenceOptIn(fence)));
@@ -547,7 +562,7 @@ impl Draw {
         (spec.owner, spec.counts_plays, spec.price_micros) = (owner.into(), true, 1);
         let (expected_incarnation, expected_revision) =
             existing.map_or((0, 0), |state| (state.incarnation, state.revision));
-        let carriers = vec![Update {
+        let opt_in_parts = vec![Update {
             spec: Some(spec),
             expected_incarnation,
             expected_revision,
@@ -555,7 +570,7 @@ impl Draw {
             ..Update::default()
         }];
         let author = Some(Author { name: self.pick(&["ann", "bob"]).into(), token_id: 7, imports: false });
-        self.recorder.apply(Kind::SetCarriers(SetCarriers { fence: Some(fence), carriers, author, now_ms }));
+        self.recorder.apply(Kind::SetOptInParts(SetOptInParts { fence: Some(fence), opt_in_parts, author, now_ms }));
     }
 
     fn recall(&mut self) {

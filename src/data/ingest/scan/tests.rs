@@ -89,7 +89,7 @@ pub(super) fn run(target: Target, state: &Path, options: ScanOptions, mapping: &
             runtime: runtime.handle().clone(),
         },
         options,
-        patience: Some(Duration::ZERO),
+        outage_timeout: Some(Duration::ZERO),
         stop: CancellationToken::new(),
         batcher: Batcher::new(queue, monitor.clone(), Arc::new(mapping)),
         paused: HashMap::new(),

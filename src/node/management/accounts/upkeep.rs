@@ -63,8 +63,8 @@ pub(crate) async fn follow_shards(accounts: Arc<Accounts>) {
         let known_stamp = accounts.known.read().stamps.get(&shard).copied();
         // A replica that is behind only reports a change later, but the first copy must be whole.
         if known_stamp.is_none() || !accounts.topology.host.has_replica(shard) {
-            let heard_stamp = accounts.topology.stamps(shard).map(|stamps| stamps.accounts);
-            let is_current = known_stamp.zip(heard_stamp).is_some_and(|(known, heard)| known >= heard);
+            let received_stamp = accounts.topology.stamps(shard).map(|stamps| stamps.accounts);
+            let is_current = known_stamp.zip(received_stamp).is_some_and(|(known, received)| known >= received);
             if !is_current {
                 drop(accounts.read_changes(shard, Instant::now() + PAUSE).await);
             }

@@ -9,7 +9,7 @@ use andante_campaign::{
     book::CampaignState,
     day::Today,
     explain::{Diagnosis, LostReason, NO_TRAFFIC_MS, projection::Delivery},
-    proto::{Bar, Counters, Kind, State},
+    proto::{Counters, Kind, Restriction, State},
 };
 use andante_files::value::{money_text, percent};
 use andante_rules::advice::{self, Restrictions};
@@ -17,7 +17,7 @@ use andante_rules::advice::{self, Restrictions};
 use super::{PacingView, daily_cap::LowCap};
 
 /// The barred tracks that a finding names.
-const BARS_NAMED: usize = 3;
+const RESTRICTIONS_NAMED: usize = 3;
 /// A minute without requests is an obstacle for a campaign that is on course only if it needs this many plays in that time.
 const SILENCE_PLAYS: f64 = 10.0;
 
@@ -34,7 +34,7 @@ pub struct Facts<'a> {
     /// Whether blocks or a suspension stop the campaign.
     pub tracks_allowed: DeliveryCheck,
     /// Why the cluster cannot run the campaign.
-    pub trouble: Option<&'static str>,
+    pub finding: Option<&'static str>,
     /// The actor's diagnosis, if the campaign is running and has had traffic lately.
     pub diagnosis: Option<Diagnosis>,
     /// Set if recent requests for the campaign's tracks did not match its targeting, such as its markets.
@@ -153,8 +153,8 @@ fn of_settings(facts: &Facts) -> Vec<DeliveryCheck> {
         facts.tracks_allowed.clone(),
         check(
             Condition::ClusterWorks,
-            facts.trouble.is_some(),
-            facts.trouble.map_or("No failure is known.".into(), |trouble| format!("It cannot run now ({trouble}).")),
+            facts.finding.is_some(),
+            facts.finding.map_or("No failure is known.".into(), |finding| format!("It cannot run now ({finding}).")),
         ),
     ]
 }
@@ -209,10 +209,10 @@ pub fn of_pause(paused: andante_base::blocked::Paused) -> DeliveryCheck {
     advised(Condition::TracksAllowed, true, format!("Nothing is promoted, since {}.", paused.reason()), advice)
 }
 
-/// Checks whether blocks, bars or a suspension stop a campaign with this number of tracks.
+/// Checks whether blocks, restrictions or a suspension stop a campaign with this number of tracks.
 pub fn of_blocked_tracks(
     blocks: &[andante_api::v1::BlockedTrack],
-    bars: &[Bar],
+    restrictions: &[Restriction],
     tracks: usize,
     is_suspended: bool,
     is_operator: bool,
@@ -230,15 +230,22 @@ pub fn of_blocked_tracks(
         }
         format!("{of_all} {verb} blocked. The reason for {:?} is {:?}.", first.track_id, first.reason)
     });
-    if !bars.is_empty() {
-        let named: Vec<String> =
-            bars.iter().take(BARS_NAMED).map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
-        let more = if bars.len() > BARS_NAMED { " and others" } else { "" };
-        let count = bars.len();
+    if !restrictions.is_empty() {
+        let named: Vec<String> = restrictions
+            .iter()
+            .take(RESTRICTIONS_NAMED)
+            .map(|restriction| format!("{:?} ({})", restriction.track, restriction.why()))
+            .collect();
+        let more = if restrictions.len() > RESTRICTIONS_NAMED { " and others" } else { "" };
+        let count = restrictions.len();
         let named = named.join(", ");
-        let of_bars = format!("The track register bars {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
-        let only_blocked = blocks.iter().filter(|block| bars.iter().all(|bar| bar.track != block.track_id)).count();
-        let finding = if blocks.is_empty() { of_bars } else { format!("{finding} {of_bars}") };
+        let of_restrictions =
+            format!("The track register bars {count} of {}: {named}{more}.", counted(tracks as u64, "track"));
+        let only_blocked = blocks
+            .iter()
+            .filter(|block| restrictions.iter().all(|restriction| restriction.track != block.track_id))
+            .count();
+        let finding = if blocks.is_empty() { of_restrictions } else { format!("{finding} {of_restrictions}") };
         return advised(Condition::TracksAllowed, count + only_blocked == tracks, finding, advice::BARRED);
     }
     if !blocks.iter().all(andante_base::blocked::is_confidential) {

@@ -107,22 +107,24 @@ fn explain_phase(phase: CampaignPhase) -> &'static str {
     }
 }
 
-/// Says so if the cluster's pause, blocks, bars or a suspension stop the whole campaign.
-pub fn why_blocked(spec: &proto::Spec, bars: &[proto::Bar], blocked: &Blocked) -> Option<&'static str> {
+/// Says so if the cluster's pause, blocks, restrictions or a suspension stop the whole campaign.
+pub fn why_blocked(spec: &proto::Spec, restrictions: &[proto::Restriction], blocked: &Blocked) -> Option<&'static str> {
     if let Some(paused) = blocked.why_paused(&spec.owner) {
         return Some(paused.reason());
     }
     if blocked.is_suspended(&spec.owner) {
         return Some("its owner is suspended");
     }
-    let is_barred = |track: &&String| bars.binary_search_by(|bar| bar.track.cmp(track)).is_ok();
+    let is_barred = |track: &&String| restrictions.binary_search_by(|restriction| restriction.track.cmp(track)).is_ok();
     let for_all = blocked.hashes();
     let mut tracks = spec.tracks.iter().filter(|track| !is_barred(track)).map(track_key);
-    tracks.all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track)).then_some(match bars.len() {
-        0 => "all its tracks are blocked",
-        barred if barred == spec.tracks.len() => "all its tracks are barred",
-        _ => "all its tracks are blocked or barred",
-    })
+    tracks.all(|track| for_all.contains(&track) || blocked.stops(&spec.owner, track)).then_some(
+        match restrictions.len() {
+            0 => "all its tracks are blocked",
+            barred if barred == spec.tracks.len() => "all its tracks are barred",
+            _ => "all its tracks are blocked or barred",
+        },
+    )
 }
 
 /// Says so if the campaign carries an opt-in, and none of its surfaces has a limit on listener cost.

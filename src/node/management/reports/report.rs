@@ -18,7 +18,7 @@ use andante_base::{calendar, work::checkpoint};
 use andante_campaign::{
     book::{CampaignState, Journal},
     goal::Goal,
-    history::{Dimension, FOLDED_DAY, History, Member, Opening, OwnerPart, Spans, Tally},
+    history::{Dimension, FOLDED_DAY, Member, Opening, OwnerPart, Spans, SpendHistory, Tally},
     limits::HISTORY_HOURS,
     proto::{Adjustment, Day, Exposure, Plan, Spec},
     request::admits,
@@ -95,7 +95,7 @@ struct Heading {
 struct Rows<'a> {
     report: &'a mut Report,
     query: &'a ReadReport,
-    history: &'a History,
+    history: &'a SpendHistory,
     spec: &'a Spec,
     week: &'a Shape,
 }
@@ -108,7 +108,7 @@ impl Report {
     }
 
     /// Adds a campaign. `week` is the expected shape of its traffic.
-    pub fn add(&mut self, query: &ReadReport, history: &History, week: &Shape) {
+    pub fn add(&mut self, query: &ReadReport, history: &SpendHistory, week: &Shape) {
         let Some(spec) = &history.campaign.spec else { return };
         let mut rows = Rows { report: self, query, history, spec, week };
         let has_tracks = matches!(detail(query), ReportDimension::Track | ReportDimension::Artist);
@@ -134,7 +134,7 @@ impl Report {
         &mut self,
         query: &ReadReport,
         state: &CampaignState,
-        history: &History,
+        history: &SpendHistory,
         first_window_end_ms: Option<u64>,
     ) {
         let Some(days) = query.days else { return };
@@ -389,7 +389,7 @@ impl<'a> Rows<'a> {
     /// Adds each owner's listeners to the total, and to its row if the report has no other dimension.
     fn add_listeners(&mut self, spans: &Spans, parts: &[OwnerPart<'_>]) {
         let undated = self.undated().filter(|opening| has_listeners(&opening.tally));
-        // A carrier drops its old days together with their months, so no tally shows what is missing.
+        // An opt-in part drops its old days together with their months, so no tally shows what is missing.
         let history = self.history;
         let utc_day = |at_ms| Day::in_utc(at_ms).number;
         let is_forgotten = self.spec.goal() == Goal::OptIn

@@ -156,8 +156,8 @@ pub async fn explain(
     if !caller.owners.is_empty() {
         checklist.actor = None;
         // The leader's finding has the operator's reason for a block.
-        let bars = current.as_ref().map_or(&[][..], |view| &view.campaign.bars);
-        let own = management.diagnoses.check_blocks(spec, bars, false);
+        let restrictions = current.as_ref().map_or(&[][..], |view| &view.campaign.restrictions);
+        let own = management.diagnoses.check_blocks(spec, restrictions, false);
         let blocks = checklist.checks.iter_mut().find(|check| check.condition == own.condition);
         blocks
             .into_iter()
@@ -210,8 +210,8 @@ pub async fn set_state(
     let content = Content { hash: caller.accepted_loss_micros.is_some().into(), ..Content::default() };
     let asked = Asked { id: request_id, content: Some(content), caller: Some(&caller) };
     let view = management.campaigns.set_state(asked, name, state, expected, deadline).await?;
-    let carrier = view.as_ref().and_then(|view| view.campaign.spec.as_ref()).filter(|spec| spec.opt_in.is_some());
-    if let Some(spec) = carrier.filter(|_| state == proto::State::Paused) {
+    let opt_in_part = view.as_ref().and_then(|view| view.campaign.spec.as_ref()).filter(|spec| spec.opt_in.is_some());
+    if let Some(spec) = opt_in_part.filter(|_| state == proto::State::Paused) {
         // The campaign is paused, so a failure must not say that nothing changed.
         opt_in::change::follow_pause(management, &caller, &spec.owner, deadline)
             .await

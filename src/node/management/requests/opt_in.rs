@@ -40,7 +40,7 @@ pub async fn read(
 ) -> Result<Selection, ApiError> {
     let owner = owner_of(owner, caller)?;
     read_directory(management, deadline).await?;
-    Ok(management.carriers.selection(&owner, management.agreed_ms(), deadline).await?)
+    Ok(management.opt_in_parts.selection(&owner, management.agreed_ms(), deadline).await?)
 }
 
 /// Reads an owner's opt-in for a page of a list. The later pages of a large one may come from an earlier read.

@@ -45,15 +45,15 @@ pub(crate) fn campaign(view: &CampaignView, now_ms: u64) -> v1::Campaign {
         deleted_ms: view.campaign.deleted_ms,
         pause_locked: view.campaign.pause_locked,
         opt_in_artist: spec.as_ref().and_then(|spec| Some(spec.opt_in.as_ref()?.artist.clone())),
-        barred_tracks: view.campaign.bars.iter().map(barred).collect(),
+        barred_tracks: view.campaign.restrictions.iter().map(barred).collect(),
         attention: view.attention.clone().filter(|_| view.phase(now_ms) != v1::CampaignPhase::Finished),
         planned_micros: view.planned_micros.map(in_money),
         planned_plays: spec.as_ref().zip(view.planned_micros).map_or(0, |(spec, planned)| plays(spec, planned)),
     }
 }
 
-fn barred(bar: &proto::Bar) -> v1::BarredTrack {
-    v1::BarredTrack { track_id: bar.track.clone(), reason: bar.why(), since_ms: bar.since_ms }
+fn barred(restriction: &proto::Restriction) -> v1::BarredTrack {
+    v1::BarredTrack { track_id: restriction.track.clone(), reason: restriction.why(), since_ms: restriction.since_ms }
 }
 
 /// The part of a budget that grants leave, for the usual late plays or for those from before a cut.

@@ -6,7 +6,7 @@ use andante_api::v1::StoppedPromotion;
 use andante_base::work::checkpoint;
 use andante_campaign::{
     goal::GoalKind,
-    proto::{BarCause, State, Track, TrackChange},
+    proto::{RestrictionCause, State, Track, TrackChange},
     token::track_key,
 };
 use andante_macros::boxed;
@@ -52,7 +52,7 @@ async fn read_coming(management: &Management, changes: &[TrackChange], deadline:
     let now = Instant::now();
     let wait = COMING_WAIT.min(deadline.saturating_duration_since(now) / 2);
     let mut coming = Coming::default();
-    for answer in management.carriers.coming(&tracks, now + wait).await {
+    for answer in management.opt_in_parts.coming(&tracks, now + wait).await {
         coming.lacks_shard |= answer.is_err();
         for one in answer.unwrap_or_default() {
             coming.owners.entry(one.track).or_default().push(one.owner);
@@ -108,7 +108,7 @@ pub(super) async fn find(
         let is_opt_in = name.is_empty();
         let rule = allowed.entry((owner, is_opt_in)).or_insert_with(|| allowed_tracks(management, owner, is_opt_in));
         let after = change.applied_to(lookup.track(&change.id).map(Track::borrowed)).map(|track| track.to_track());
-        let Some(bar) = rule.forbids(owner, &change.id, after.as_ref()) else { continue };
+        let Some(restriction) = rule.forbids(owner, &change.id, after.as_ref()) else { continue };
         if promoter.may_have_ended && !have_ended.contains_key(name) && have_ended.len() < LISTED_MAX {
             let view = management.campaigns.campaign(name, deadline).await;
             let has_ended = view.is_ok_and(|view| {
@@ -120,10 +120,10 @@ pub(super) async fn find(
             continue;
         }
         let reason = match after {
-            Some(track) if bar.cause() == BarCause::OtherOwner => {
+            Some(track) if restriction.cause() == RestrictionCause::OtherOwner => {
                 format!("the register names the owner {:?}", track.owner)
             }
-            _ => bar.why().to_string(),
+            _ => restriction.why().to_string(),
         };
         let one = stopped.entry((owner, name, reason.clone())).or_insert_with(|| StoppedPromotion {
             owner: owner.to_owned(),
@@ -133,7 +133,7 @@ pub(super) async fn find(
         });
         one.tracks += 1;
         if one.examples.len() < EXAMPLES_MAX {
-            one.examples.push(bar.track);
+            one.examples.push(restriction.track);
         }
     }
     let is_incomplete = coming.lacks_shard || stopped.len() > LISTED_MAX;

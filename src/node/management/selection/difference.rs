@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use andante_api::v1::{MonthDifference, SelectionDifference, TrackChange, TrackDifference};
 use andante_base::work::checkpoint;
 
-use super::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
+use super::{NEXT_MONTH, OptInPart, Selection, THIS_MONTH};
 
 /// The tracks that a difference lists. With the longest ids and artists, they still fit into a response.
 const LISTED_MAX: usize = 5_000;
@@ -21,8 +21,8 @@ pub async fn difference(before: &Selection, after: &Selection) -> SelectionDiffe
     let mut others = Vec::new();
     for track in old.keys().chain(new.keys().filter(|track| !old.contains_key(*track))) {
         checkpoint().await;
-        let old = old.get(track).copied().unwrap_or_default().map(|home| home.map(|at| &before.carriers[at]));
-        let new = new.get(track).copied().unwrap_or_default().map(|home| home.map(|at| &after.carriers[at]));
+        let old = old.get(track).copied().unwrap_or_default().map(|home| home.map(|at| &before.opt_in_parts[at]));
+        let new = new.get(track).copied().unwrap_or_default().map(|home| home.map(|at| &after.opt_in_parts[at]));
         let changes = [THIS_MONTH, NEXT_MONTH].map(|month| change(old[month], new[month]));
         if changes == [TrackChange::Unspecified; 2] {
             continue;
@@ -35,10 +35,10 @@ pub async fn difference(before: &Selection, after: &Selection) -> SelectionDiffe
         }
         let list = if changes.contains(&TrackChange::Removed) { &mut removed } else { &mut others };
         if list.len() < LISTED_MAX {
-            let carrier = old.into_iter().chain(new).flatten().next_back();
+            let opt_in_part = old.into_iter().chain(new).flatten().next_back();
             list.push(TrackDifference {
                 track_id: track.to_string(),
-                artist: carrier.map(|carrier| carrier.artist.clone()).unwrap_or_default(),
+                artist: opt_in_part.map(|opt_in_part| opt_in_part.artist.clone()).unwrap_or_default(),
                 this_month: changes[THIS_MONTH].into(),
                 next_month: changes[NEXT_MONTH].into(),
             });
@@ -58,13 +58,13 @@ pub async fn difference(before: &Selection, after: &Selection) -> SelectionDiffe
     }
 }
 
-/// The tracks of the carriers that differ. No other track can have changed.
+/// The tracks of the opt-in parts that differ. No other track can have changed.
 pub(super) async fn touched_tracks<'a>(before: &'a Selection, after: &'a Selection) -> BTreeSet<&'a str> {
-    let mut unmatched: BTreeMap<&str, &Carrier> = before.carriers.iter().map(|old| (&*old.name, old)).collect();
+    let mut unmatched: BTreeMap<&str, &OptInPart> = before.opt_in_parts.iter().map(|old| (&*old.name, old)).collect();
     let mut differing = Vec::new();
-    for new in &after.carriers {
+    for new in &after.opt_in_parts {
         checkpoint().await;
-        let is_same = |old: &&Carrier| old.artist == new.artist && old.months == new.months;
+        let is_same = |old: &&OptInPart| old.artist == new.artist && old.months == new.months;
         if unmatched.get(&*new.name).is_some_and(is_same) {
             unmatched.remove(&*new.name);
         } else {
@@ -73,14 +73,14 @@ pub(super) async fn touched_tracks<'a>(before: &'a Selection, after: &'a Selecti
     }
     differing.extend(unmatched.into_values());
     let mut touched = BTreeSet::new();
-    for carrier in differing {
+    for opt_in_part in differing {
         checkpoint().await;
-        touched.extend(carrier.months.iter().flat_map(|month| &month.tracks).map(String::as_str));
+        touched.extend(opt_in_part.months.iter().flat_map(|month| &month.tracks).map(String::as_str));
     }
     touched
 }
 
-fn change(before: Option<&Carrier>, after: Option<&Carrier>) -> TrackChange {
+fn change(before: Option<&OptInPart>, after: Option<&OptInPart>) -> TrackChange {
     match (before, after) {
         (None, Some(_)) => TrackChange::Added,
         (Some(_), None) => TrackChange::Removed,

@@ -1,8 +1,8 @@
-//! Decides which carrier gets which track, and which writes lead there.
+//! Decides which opt-in part gets which track, and which writes lead there.
 //!
-//! A track stays in its carrier, which has its quality and its history, unless a change names it with another artist.
-//! It must then leave one carrier before it enters the other, so such a change takes two rounds of writes. The tracks of a
-//! paused carrier never move, because that would end their pause.
+//! A track stays in its opt-in part, which has its quality and its history, unless a change names it with another artist.
+//! It must then leave one opt-in part before it enters the other, so such a change takes two rounds of writes. The tracks of a
+//! paused opt-in part never move, because that would end their pause.
 
 use std::{
     cmp::Reverse,
@@ -13,14 +13,14 @@ use std::{
 use andante_api::v1::SelectionAction;
 use andante_base::work::checkpoint;
 use andante_campaign::{
-    carrier_names::carrier_name,
-    limits::{CARRIER_TRACKS_MAX, OPT_IN_LOG_BYTES_MAX, TRACKS_REMEMBERED},
+    limits::{OPT_IN_LOG_BYTES_MAX, OPT_IN_PART_TRACKS_MAX, TRACKS_REMEMBERED},
+    opt_in_part_names::opt_in_part_name,
     proto::{Spec, Update},
     version::Version,
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Carrier, NEXT_MONTH, Selection, THIS_MONTH};
+use super::{NEXT_MONTH, OptInPart, Selection, THIS_MONTH};
 
 /// A change of a selection, with the ids of its tracks.
 #[derive(Debug, Clone, Default)]
@@ -45,26 +45,26 @@ pub struct Change {
     pub request_hash: u64,
 }
 
-/// What limits the carriers of an owner.
+/// What limits the opt-in parts of an owner.
 #[derive(Debug, Clone, Default)]
 pub struct Room {
-    /// The artists that can have carriers of their own in one month. The tracks of further artists share carriers.
+    /// The artists that can have opt-in parts of their own in one month. The tracks of further artists share opt-in parts.
     pub artists_max: usize,
     /// The tracks that the owner may opt in.
     pub tracks_max: usize,
-    /// The settings that the owner's terms give each carrier.
+    /// The settings that the owner's terms give each opt-in part.
     pub terms: Spec,
     /// Names that have turned out to belong to other campaigns.
     pub taken: BTreeSet<String>,
-    /// The number for a carrier whose usual name is taken. Nobody can have foreseen it.
+    /// The number for an opt-in part whose usual name is taken. Nobody can have foreseen it.
     pub spare_part: u64,
 }
 
 impl Room {
-    /// The carriers beyond which no artist gets a new one. An artist needs one for last month's late plays, for this
+    /// The opt-in parts beyond which no artist gets a new one. An artist needs one for last month's late plays, for this
     /// month or for the next. The rest is for artists with many tracks.
-    fn carriers_max(&self) -> usize {
-        3 * self.artists_max + (2 * self.tracks_max / CARRIER_TRACKS_MAX).max(400)
+    fn opt_in_parts_max(&self) -> usize {
+        3 * self.artists_max + (2 * self.tracks_max / OPT_IN_PART_TRACKS_MAX).max(400)
     }
 }
 
@@ -77,26 +77,27 @@ pub struct Plan {
     pub writes: Vec<Update>,
     /// Whether these writes only release the tracks that move, so that another round must follow.
     pub is_first_half: bool,
-    /// The named artists that get no carrier of their own.
+    /// The named artists that get no opt-in part of their own.
     pub sharing_artists: usize,
-    /// The named tracks that belong to a paused carrier.
+    /// The named tracks that belong to a paused opt-in part.
     pub paused_tracks: usize,
 }
 
 /// Plans a change.
 pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
     let mut after =
-        Selection { carriers: Vec::new(), leaving: before.leaving.clone(), owner: before.owner.clone(), ..*before };
+        Selection { opt_in_parts: Vec::new(), leaving: before.leaving.clone(), owner: before.owner.clone(), ..*before };
     let mut by_artist = BTreeMap::<String, Vec<usize>>::new();
     let mut paused = BTreeMap::new();
-    for (at, carrier) in before.carriers.iter().enumerate() {
+    for (at, opt_in_part) in before.opt_in_parts.iter().enumerate() {
         checkpoint().await;
-        by_artist.entry(carrier.artist.clone()).or_default().push(at);
-        after.carriers.push(Carrier { terms: room.terms.clone(), ..carrier.clone() });
-        let named = carrier.paused_tracks.iter().filter_map(|track| change.tracks.get_key_value(track));
+        by_artist.entry(opt_in_part.artist.clone()).or_default().push(at);
+        after.opt_in_parts.push(OptInPart { terms: room.terms.clone(), ..opt_in_part.clone() });
+        let named = opt_in_part.paused_tracks.iter().filter_map(|track| change.tracks.get_key_value(track));
         paused.extend(named.map(|(track, _)| (track.as_str(), at)));
     }
-    let used_names = before.carriers.iter().map(|carrier| carrier.name.clone()).chain(before.leaving.clone()).collect();
+    let used_names =
+        before.opt_in_parts.iter().map(|opt_in_part| opt_in_part.name.clone()).chain(before.leaving.clone()).collect();
     let names = Names { used: used_names, next_parts: BTreeMap::new() };
     let mut draft = Draft {
         after,
@@ -115,9 +116,9 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
             draft.add(month, homes).await;
         }
         let targets = before.targets(month);
-        for (at, carrier) in draft.after.carriers.iter_mut().enumerate() {
-            let was_empty = before.carriers.get(at).is_none_or(|old| old.months[month].tracks.is_empty());
-            let own = &mut carrier.months[month].targets;
+        for (at, opt_in_part) in draft.after.opt_in_parts.iter_mut().enumerate() {
+            let was_empty = before.opt_in_parts.get(at).is_none_or(|old| old.months[month].tracks.is_empty());
+            let own = &mut opt_in_part.months[month].targets;
             if was_empty {
                 own.clone_from(&targets);
             }
@@ -126,24 +127,24 @@ pub async fn plan(before: &Selection, change: &Change, room: &Room) -> Plan {
         }
     }
     let Draft { after, moved, sharing_artists, paused, .. } = draft;
-    let mut released: BTreeMap<usize, Carrier> = BTreeMap::new();
+    let mut released: BTreeMap<usize, OptInPart> = BTreeMap::new();
     for (at, month, track) in &moved {
         checkpoint().await;
-        released.entry(*at).or_insert_with(|| before.carriers[*at].clone()).months[*month].tracks.remove(*track);
+        released.entry(*at).or_insert_with(|| before.opt_in_parts[*at].clone()).months[*month].tracks.remove(*track);
     }
     let mut writes = Vec::new();
     let is_first_half = !released.is_empty();
-    for (at, carrier) in after.carriers.iter().enumerate() {
+    for (at, opt_in_part) in after.opt_in_parts.iter().enumerate() {
         checkpoint().await;
-        let new = if is_first_half { released.get(&at) } else { Some(carrier) };
-        writes.extend(new.and_then(|new| write(before, before.carriers.get(at), new, change.request_hash)));
+        let new = if is_first_half { released.get(&at) } else { Some(opt_in_part) };
+        writes.extend(new.and_then(|new| write(before, before.opt_in_parts.get(at), new, change.request_hash)));
     }
     Plan { after, writes, is_first_half, sharing_artists, paused_tracks: paused.len() }
 }
 
-/// The write that turns one carrier into the other, unless they are alike.
-fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_hash: u64) -> Option<Update> {
-    let is_alike = |old: &&Carrier| old.months.iter().zip(&new.months).all(|(old, new)| old.is_like(new));
+/// The write that turns one opt-in part into the other, unless they are alike.
+fn write(selection: &Selection, old: Option<&OptInPart>, new: &OptInPart, request_hash: u64) -> Option<Update> {
+    let is_alike = |old: &&OptInPart| old.months.iter().zip(&new.months).all(|(old, new)| old.is_like(new));
     let changed_by = match old.filter(is_alike) {
         Some(old) if old.terms == new.terms && !old.may_forget || old.hash() == 0 => {
             return None;
@@ -151,7 +152,7 @@ fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_ha
         Some(old) => old.changed_by,
         None => (request_hash, old.map_or(0, |old| old.hash_without(request_hash))),
     };
-    let spec = Carrier { changed_by, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
+    let spec = OptInPart { changed_by, ..new.clone() }.spec(&selection.owner, selection.next_month_ms);
     let Version { incarnation, revision } = new.version;
     Some(Update {
         spec: Some(spec),
@@ -162,12 +163,12 @@ fn write(selection: &Selection, old: Option<&Carrier>, new: &Carrier, request_ha
     })
 }
 
-/// The position of each named track's carrier in one month.
+/// The position of each named track's opt-in part in one month.
 type Homes = BTreeMap<String, usize>;
 
-/// Finds names for new carriers.
+/// Finds names for new opt-in parts.
 struct Names {
-    /// The names of the present carriers, and of those that are being deleted.
+    /// The names of the present opt-in parts, and of those that are being deleted.
     used: BTreeSet<String>,
     /// For each artist and first number, the lowest number from there on that may still be free.
     next_parts: BTreeMap<(String, u64), u64>,
@@ -178,7 +179,7 @@ impl Names {
     fn first_free(&mut self, owner: &str, artist: &str, first: u64) -> String {
         let part = self.next_parts.entry((artist.to_owned(), first)).or_insert(first);
         loop {
-            let name = carrier_name(owner, artist, *part);
+            let name = opt_in_part_name(owner, artist, *part);
             if !self.used.contains(&name) {
                 return name;
             }
@@ -190,17 +191,17 @@ impl Names {
 /// A selection while it is being changed.
 struct Draft<'a> {
     after: Selection,
-    /// The positions of each artist's carriers.
+    /// The positions of each artist's opt-in parts.
     by_artist: BTreeMap<String, Vec<usize>>,
-    /// How many of each artist's first carriers can take no further track in the month that is being planned. Without
+    /// How many of each artist's first opt-in parts can take no further track in the month that is being planned. Without
     /// it, every track of a large artist would look at all of them again.
     full: BTreeMap<String, usize>,
     names: Names,
     change: &'a Change,
     room: &'a Room,
-    /// For each track that the change names and that a paused carrier holds, that carrier's index in `after.carriers`.
+    /// For each track that the change names and that a paused opt-in part holds, that opt-in part's index in `after.opt_in_parts`.
     paused: BTreeMap<&'a str, usize>,
-    /// The carrier, the month and the id of each track that leaves a carrier for another one.
+    /// The opt-in part, the month and the id of each track that leaves an opt-in part for another one.
     moved: Vec<(usize, usize, &'a str)>,
     sharing_artists: usize,
 }
@@ -211,10 +212,10 @@ impl<'a> Draft<'a> {
         let change = self.change;
         let mut homes = Homes::new();
         let mut seen: BTreeSet<u128> = BTreeSet::new();
-        for (at, carrier) in self.after.carriers.iter_mut().enumerate() {
+        for (at, opt_in_part) in self.after.opt_in_parts.iter_mut().enumerate() {
             checkpoint().await;
-            let is_named = change.removes_all || change.artists.contains(&carrier.artist);
-            carrier.months[month].tracks.retain(|track| {
+            let is_named = change.removes_all || change.artists.contains(&opt_in_part.artist);
+            opt_in_part.months[month].tracks.retain(|track| {
                 let stays = match change.action {
                     SelectionAction::Remove => !is_named && !change.tracks.contains_key(track),
                     SelectionAction::Replace => change.tracks.contains_key(track) || change.kept.contains(track),
@@ -233,13 +234,14 @@ impl<'a> Draft<'a> {
         homes
     }
 
-    /// Puts each named track into a carrier of its artist.
+    /// Puts each named track into an opt-in part of its artist.
     async fn add(&mut self, month: usize, homes: Homes) {
         self.full.clear();
         let mut other_month: BTreeMap<&'a str, usize> = BTreeMap::new();
-        for (at, carrier) in self.after.carriers.iter().enumerate() {
+        for (at, opt_in_part) in self.after.opt_in_parts.iter().enumerate() {
             checkpoint().await;
-            let named = carrier.months[1 - month].tracks.iter().filter_map(|id| self.change.tracks.get_key_value(id));
+            let named =
+                opt_in_part.months[1 - month].tracks.iter().filter_map(|id| self.change.tracks.get_key_value(id));
             other_month.extend(named.map(|(track, _)| (track.as_str(), at)));
         }
         let mut by_artist: BTreeMap<String, Vec<&'a str>> = BTreeMap::new();
@@ -247,26 +249,26 @@ impl<'a> Draft<'a> {
             checkpoint().await;
             if let Some(&to) = self.paused.get(track.as_str()) {
                 let home = homes.get(track).copied();
-                let months = &self.after.carriers[to].months;
-                // The list of withdrawn tracks can be from an earlier pause, so it takes no track from another carrier.
+                let months = &self.after.opt_in_parts[to].months;
+                // The list of withdrawn tracks can be from an earlier pause, so it takes no track from another opt-in part.
                 let belongs = home.is_none() || months[THIS_MONTH].tracks.contains(track);
-                if belongs && months[month].tracks.len() < CARRIER_TRACKS_MAX {
+                if belongs && months[month].tracks.len() < OPT_IN_PART_TRACKS_MAX {
                     self.put(track, month, home, to);
                 }
                 continue;
             }
             let known = homes.get(track).or(other_month.get(track.as_str())).filter(|_| artist.is_empty());
-            let artist = known.map_or(artist, |at| &self.after.carriers[*at].artist);
+            let artist = known.map_or(artist, |at| &self.after.opt_in_parts[*at].artist);
             by_artist.entry(artist.clone()).or_default().push(track);
         }
         let mut admitted: BTreeSet<String> = self.after.artists(month).into_iter().map(str::to_owned).collect();
-        // The artists with the most tracks get carriers first.
+        // The artists with the most tracks get opt-in parts first.
         let mut groups = Vec::from_iter(by_artist);
         groups.sort_by_key(|(_, tracks)| Reverse(tracks.len()));
         let mut sharing = 0;
         for (mut artist, tracks) in groups {
-            let has_carrier = self.by_artist.contains_key(&artist) || !self.is_crowded();
-            if !artist.is_empty() && admitted.len() < self.room.artists_max && has_carrier {
+            let has_opt_in_part = self.by_artist.contains_key(&artist) || !self.is_crowded();
+            if !artist.is_empty() && admitted.len() < self.room.artists_max && has_opt_in_part {
                 admitted.insert(artist.clone());
             } else if !admitted.contains(&artist) {
                 sharing += usize::from(!mem::take(&mut artist).is_empty());
@@ -274,46 +276,46 @@ impl<'a> Draft<'a> {
             for track in tracks {
                 checkpoint().await;
                 let home = homes.get(track).copied();
-                if home.is_some_and(|at| self.after.carriers[at].artist == artist) {
+                if home.is_some_and(|at| self.after.opt_in_parts[at].artist == artist) {
                     continue;
                 }
-                let to = self.carrier_for(&artist, month, other_month.get(track).copied(), home);
+                let to = self.opt_in_part_for(&artist, month, other_month.get(track).copied(), home);
                 self.put(track, month, home, to);
             }
         }
         self.sharing_artists = self.sharing_artists.max(sharing);
     }
 
-    /// Puts a track into a carrier. `home` has had it in this month so far.
+    /// Puts a track into an opt-in part. `home` has had it in this month so far.
     fn put(&mut self, track: &'a str, month: usize, home: Option<usize>, to: usize) {
         if let Some(from) = home.filter(|from| *from != to) {
-            self.after.carriers[from].months[month].tracks.remove(track);
+            self.after.opt_in_parts[from].months[month].tracks.remove(track);
             self.moved.push((from, month, track));
-            self.full.remove(&self.after.carriers[from].artist);
+            self.full.remove(&self.after.opt_in_parts[from].artist);
         }
-        let carrier = &mut self.after.carriers[to];
-        carrier.months[month].tracks.insert(track.to_owned());
-        carrier.paused_tracks.extend(carrier.is_paused.then(|| track.to_owned()));
+        let opt_in_part = &mut self.after.opt_in_parts[to];
+        opt_in_part.months[month].tracks.insert(track.to_owned());
+        opt_in_part.paused_tracks.extend(opt_in_part.is_paused.then(|| track.to_owned()));
     }
 
     fn is_crowded(&self) -> bool {
-        self.after.carriers.len() + self.after.leaving.len() >= self.room.carriers_max()
+        self.after.opt_in_parts.len() + self.after.leaving.len() >= self.room.opt_in_parts_max()
     }
 
-    /// Finds or adds a carrier for a track. `preferred` has the track in the other month, and `home` in this one.
-    fn carrier_for(&mut self, artist: &str, month: usize, preferred: Option<usize>, home: Option<usize>) -> usize {
-        let carriers = &self.after.carriers;
+    /// Finds or adds an opt-in part for a track. `preferred` has the track in the other month, and `home` in this one.
+    fn opt_in_part_for(&mut self, artist: &str, month: usize, preferred: Option<usize>, home: Option<usize>) -> usize {
+        let opt_in_parts = &self.after.opt_in_parts;
         let is_crowded = self.is_crowded();
         let has_room = |at: &usize| {
-            let Carrier { months, paused_tracks, .. } = &carriers[*at];
-            months[month].tracks.len().max(paused_tracks.len()) < CARRIER_TRACKS_MAX
+            let OptInPart { months, paused_tracks, .. } = &opt_in_parts[*at];
+            months[month].tracks.len().max(paused_tracks.len()) < OPT_IN_PART_TRACKS_MAX
         };
-        if let Some(at) = preferred.filter(|at| carriers[*at].artist == artist).filter(has_room) {
+        if let Some(at) = preferred.filter(|at| opt_in_parts[*at].artist == artist).filter(has_room) {
             return at;
         }
         // A history has rows for only so many tracks, and a long log makes each change slow.
         let is_fresh = |at: &usize| {
-            let Carrier { known_tracks, log_bytes, .. } = carriers[*at];
+            let OptInPart { known_tracks, log_bytes, .. } = opt_in_parts[*at];
             is_crowded || known_tracks < TRACKS_REMEMBERED as u64 && log_bytes < OPT_IN_LOG_BYTES_MAX as u64 / 2
         };
         let own = self.by_artist.get(artist).map_or(&[][..], Vec::as_slice);
@@ -326,28 +328,34 @@ impl<'a> Draft<'a> {
         let at = match found {
             Some(at) => at,
             None if is_crowded && !artist.is_empty() => {
-                let shared = home.filter(|at| carriers[*at].artist.is_empty());
-                return shared.unwrap_or_else(|| self.carrier_for("", month, preferred, home));
+                let shared = home.filter(|at| opt_in_parts[*at].artist.is_empty());
+                return shared.unwrap_or_else(|| self.opt_in_part_for("", month, preferred, home));
             }
-            None => self.add_carrier(artist),
+            None => self.add_opt_in_part(artist),
         };
-        self.after.carriers[at].known_tracks += 1;
+        self.after.opt_in_parts[at].known_tracks += 1;
         at
     }
 
-    fn add_carrier(&mut self, artist: &str) -> usize {
-        let Selection { owner, carriers, .. } = &mut self.after;
+    fn add_opt_in_part(&mut self, artist: &str) -> usize {
+        let Selection { owner, opt_in_parts, .. } = &mut self.after;
         let mut name = self.names.first_free(owner, artist, 0);
         if self.room.taken.contains(&name) {
             name = self.names.first_free(owner, artist, self.room.spare_part);
         }
         self.names.used.insert(name.clone());
-        let at = carriers.len();
+        let at = opt_in_parts.len();
         self.by_artist.entry(artist.to_owned()).or_default().push(at);
         let terms = self.room.terms.clone();
-        carriers.push(Carrier { name, artist: artist.to_owned(), terms, updated_ms: u64::MAX, ..Carrier::default() });
-        if at + 1 + self.after.leaving.len() == self.room.carriers_max() {
-            // From now on, carriers with a long history take tracks again.
+        opt_in_parts.push(OptInPart {
+            name,
+            artist: artist.to_owned(),
+            terms,
+            updated_ms: u64::MAX,
+            ..OptInPart::default()
+        });
+        if at + 1 + self.after.leaving.len() == self.room.opt_in_parts_max() {
+            // From now on, opt-in parts with a long history take tracks again.
             self.full.clear();
         }
         at
@@ -358,9 +366,9 @@ impl Plan {
     /// The months in which the change promotes something that was not promoted before, or under another artist.
     pub fn widened_months(&self, before: &Selection) -> Vec<usize> {
         let widens = |month: &usize| {
-            self.after.carriers.iter().enumerate().any(|(at, new)| {
+            self.after.opt_in_parts.iter().enumerate().any(|(at, new)| {
                 let new = &new.months[*month];
-                let old = before.carriers.get(at).map(|old| &old.months[*month]);
+                let old = before.opt_in_parts.get(at).map(|old| &old.months[*month]);
                 !new.tracks.is_empty()
                     && old.is_none_or(|old| old.targets != new.targets || !new.tracks.is_subset(&old.tracks))
             })

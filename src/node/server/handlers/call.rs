@@ -30,7 +30,7 @@ use tokio::{
 use tonic::{Code, Response, Status, metadata::MetadataMap};
 use tracing::{Instrument as _, Span};
 
-use super::witness::Witness;
+use super::observer::CallObserver;
 use crate::node::Node;
 
 /// The deadline of a BuildSlate or Claim whose caller sets none. The call may wait some ticks for an allowance.
@@ -46,9 +46,9 @@ const DEADLINE_MAX: Duration = Duration::from_secs(600);
 const RESERVE_PART: u32 = 16;
 const RESERVE_MIN: Duration = Duration::from_millis(1);
 const RESERVE_MAX: Duration = Duration::from_millis(50);
-/// A call waits for its place for this part of its time, and at most for [`PATIENCE_MAX`].
-const PATIENCE_PART: u32 = 2;
-const PATIENCE_MAX: Duration = Duration::from_secs(30);
+/// A call waits for its permit for this part of its time, and at most for [`WAIT_MAX`].
+const WAIT_PART: u32 = 2;
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// A client tries again after this time while the cluster waits for its nodes' upgrade.
 const UPGRADE_RETRY_MS: u64 = 1_000;
@@ -62,14 +62,14 @@ pub(crate) struct Api {
     clock: Arc<dyn Clock>,
     /// True once the server drains.
     pub(crate) draining: watch::Receiver<bool>,
-    pub(crate) witness: Option<Arc<dyn Witness>>,
+    pub(crate) observer: Option<Arc<dyn CallObserver>>,
 }
 
 /// Admitted outcome events; they count as in flight until this is dropped.
 pub(crate) struct Events<'a> {
     shown: &'a Gauge,
     count: i64,
-    _places: Counted<'a>,
+    _permits: Counted<'a>,
 }
 
 impl Drop for Events<'_> {
@@ -84,20 +84,20 @@ impl Api {
     }
 
     pub(crate) fn new(node: Arc<Node>, clock: Arc<dyn Clock>, draining: watch::Receiver<bool>) -> Self {
-        Self { node: Opaque::new(node), clock, draining, witness: None }
+        Self { node: Opaque::new(node), clock, draining, observer: None }
     }
 
     /// Admits `count` outcome events or refuses them at once.
     pub(crate) fn admit_events(&self, count: usize) -> Result<Events<'_>, ApiError> {
-        let places = self.node.workload().admit_counted(Pool::Outcomes, count)?;
+        let permits = self.node.workload().admit_counted(Pool::Outcomes, count)?;
         let shown = &self.node.metrics().outcomes_in_flight;
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         shown.inc_by(count);
-        Ok(Events { shown, count, _places: places })
+        Ok(Events { shown, count, _permits: permits })
     }
 
     /// Admits a call, runs its handler under the caller's deadline (or the server's default), and answers in any case.
-    /// The handlers of scores, claims and outcomes have no job, and take their places themselves.
+    /// The handlers of scores, claims and outcomes have no job, and take their permits themselves.
     pub(crate) fn answer<T, W>(
         &self,
         method: Method,
@@ -151,8 +151,8 @@ impl Api {
             Ok(deadline) => {
                 let work = async move {
                     let Some(job) = Job::current() else { return work.await };
-                    let patience = deadline.work_until.saturating_duration_since(Instant::now()) / PATIENCE_PART;
-                    Box::pin(job.admit(pool, patience.min(PATIENCE_MAX))).await?;
+                    let wait_max = deadline.work_until.saturating_duration_since(Instant::now()) / WAIT_PART;
+                    Box::pin(job.admit(pool, wait_max.min(WAIT_MAX))).await?;
                     Box::pin(job.run(work)).await
                 };
                 let work = AssertUnwindSafe(work).catch_unwind();

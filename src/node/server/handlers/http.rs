@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    incoming::{Connection, Places, until_draining},
+    incoming::{Connection, ConnectionLimit, until_draining},
     monitor,
 };
 use crate::node::Node;
@@ -39,8 +39,8 @@ struct Shared {
 /// Serves until `draining` turns true.
 pub(super) async fn serve(incoming: Box<dyn Incoming>, node: Arc<Node>, draining: watch::Receiver<bool>) {
     let stop = until_draining(draining.clone());
-    let places = Places::new(CONNECTIONS_MAX, Gauge::default());
-    let listener = Listener { incoming, places, draining: draining.clone() };
+    let connections = ConnectionLimit::new(CONNECTIONS_MAX, Gauge::default());
+    let listener = Listener { incoming, connections, draining: draining.clone() };
     let monitored = monitor::routes(Arc::clone(&node));
     let app: Router = Router::new()
         .route("/livez", get(livez))
@@ -53,7 +53,7 @@ pub(super) async fn serve(incoming: Box<dyn Incoming>, node: Arc<Node>, draining
     }
 }
 
-/// Ends the connection after this answer: idle ones would take the places of others.
+/// Ends the connection after this answer: idle ones would take the permits of others.
 async fn close(mut answer: Response) -> Response {
     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     answer
@@ -77,7 +77,7 @@ async fn readyz(State(shared): State<Shared>) -> (StatusCode, String) {
 
 struct Listener {
     incoming: Box<dyn Incoming>,
-    places: Places,
+    connections: ConnectionLimit,
     draining: watch::Receiver<bool>,
 }
 
@@ -87,10 +87,10 @@ impl axum::serve::Listener for Listener {
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         let local = self.incoming.local_addr();
-        let Some(connection) = self.places.accept(&mut *self.incoming).await else {
+        let Some(connection) = self.connections.accept(&mut *self.incoming).await else {
             return std::future::pending().await;
         };
-        let limit = connection.patience(CONNECTION_TIMEOUT);
+        let limit = connection.time_limit(CONNECTION_TIMEOUT);
         let drains = until_draining(self.draining.clone());
         let time_over = async move {
             if timeout(limit, drains).await.is_ok() {

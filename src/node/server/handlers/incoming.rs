@@ -1,5 +1,5 @@
 //! Incoming connections for gRPC and HTTP: bounded, counted, with TLS if configured. Those that say nothing lose their
-//! place.
+//! permit.
 
 use std::{
     future::{pending, ready},
@@ -31,17 +31,17 @@ use tokio_rustls::TlsAcceptor;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The shortest time between two warnings that all connections are in use.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// Beyond its limit, the gRPC port has a quarter as many spare places, within these bounds.
+/// Beyond its limit, the gRPC port has a quarter as many spare permits, within these bounds.
 const SPARE_MIN: usize = 4;
 const SPARE_MAX: usize = 256;
-/// A client in a spare place is asked to leave after this time, so that an operator's command soon gets its turn.
+/// A client in a spare permit is asked to leave after this time, so that an operator's command soon gets its turn.
 pub(super) const SPARE_TURN: Duration = Duration::from_secs(1);
 
 /// Time for a TLS handshake, which takes two round trips and some computation.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the first bytes of HTTP/2, which clients send at once. Later HTTP/2 finds silent connections by pings.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest silence of a new connection while less than half of the places are free: others may be waiting for its own.
+/// Longest silence of a new connection while less than half of the permits are free: others may be waiting for its own.
 const CROWDED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to answer the farewell of a server that stops. It contains a ping, which living clients answer at once.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ pub(crate) struct Connection {
     /// Bytes that must arrive before the client's time is over.
     awaited: usize,
     time_over: BoxFuture<'static, ()>,
-    /// Few places were left when it came.
+    /// Few permits were left when it came.
     crowded: bool,
     /// It came when the limit was reached.
     pub(super) is_spare: bool,
@@ -75,21 +75,21 @@ pub(crate) struct Connection {
 }
 
 /// The connections that a server accepts at once.
-pub(crate) struct Places {
+pub(crate) struct ConnectionLimit {
     count: usize,
-    /// The free places with the spare ones, and without them.
+    /// The free permits with the spare ones, and without them.
     free: Arc<Semaphore>,
     lasting: Arc<Semaphore>,
     open: Gauge,
 }
 
-impl Places {
+impl ConnectionLimit {
     /// `open` shows how many are taken.
     pub(crate) fn new(count: usize, open: Gauge) -> Self {
         Self { count, free: Arc::new(Semaphore::new(count)), lasting: Arc::new(Semaphore::new(count)), open }
     }
 
-    /// The next connection, once there is a place for it. More connections wait in the listener's queue.
+    /// The next connection, once there is a permit for it. More connections wait in the listener's queue.
     pub(crate) async fn accept(&self, incoming: &mut dyn Incoming) -> Option<Connection> {
         // The semaphore is never closed.
         let permit = Arc::clone(&self.free).acquire_owned().await.ok()?;
@@ -158,7 +158,7 @@ impl Connection {
     }
 
     /// How long its client may be silent at first, if it may usually be silent for this time.
-    pub(crate) fn patience(&self, usual: Duration) -> Duration {
+    pub(crate) fn time_limit(&self, usual: Duration) -> Duration {
         if self.crowded { usual.min(CROWDED_TIMEOUT) } else { usual }
     }
 
@@ -192,20 +192,23 @@ pub(crate) fn connections(
     metrics: &Metrics,
     draining: watch::Receiver<bool>,
 ) -> impl Stream<Item = Connection> + use<> {
-    let places = Places::new(max, metrics.grpc_connections.clone());
-    places.free.add_permits((max / 4).clamp(SPARE_MIN, SPARE_MAX));
+    let connections = ConnectionLimit::new(max, metrics.grpc_connections.clone());
+    connections.free.add_permits((max / 4).clamp(SPARE_MIN, SPARE_MAX));
     metrics.grpc_connections_allowed.set(max as i64);
-    let plain = stream::unfold((incoming, places, Instant::now()), |(mut incoming, places, mut warn_at)| async move {
-        if places.lasting.available_permits() == 0 && Instant::now() >= warn_at {
-            warn_at = Instant::now() + WARN_EVERY;
-            tracing::warn!(
-                limit = places.count,
-                "all connections are in use, so new clients take turns. Raise max_connections"
-            );
-        }
-        let connection = places.accept(&mut *incoming).await?;
-        Some((connection, (incoming, places, warn_at)))
-    });
+    let plain = stream::unfold(
+        (incoming, connections, Instant::now()),
+        |(mut incoming, connections, mut warn_at)| async move {
+            if connections.lasting.available_permits() == 0 && Instant::now() >= warn_at {
+                warn_at = Instant::now() + WARN_EVERY;
+                tracing::warn!(
+                    limit = connections.count,
+                    "all connections are in use, so new clients take turns. Raise max_connections"
+                );
+            }
+            let connection = connections.accept(&mut *incoming).await?;
+            Some((connection, (incoming, connections, warn_at)))
+        },
+    );
     let connections = match tls {
         None => plain.left_stream(),
         Some(tls) => {
@@ -217,7 +220,7 @@ pub(crate) fn connections(
         }
     };
     connections.map(move |connection| {
-        let limit = connection.patience(PREFACE_TIMEOUT);
+        let limit = connection.time_limit(PREFACE_TIMEOUT);
         let drains = until_draining(draining.clone());
         connection.awaiting(PREFACE_BYTES, async move {
             tokio::select! {
@@ -237,7 +240,7 @@ pub(crate) async fn until_draining(mut draining: watch::Receiver<bool>) {
 /// The same connection with TLS; `None`: the handshake failed. A client that speaks HTTP without TLS keeps its
 /// connection, so that its calls can be told what they lack.
 async fn handshake(mut plain: Connection, acceptor: TlsAcceptor, failed: Counter) -> Option<Connection> {
-    let limit = plain.patience(HANDSHAKE_TIMEOUT);
+    let limit = plain.time_limit(HANDSHAKE_TIMEOUT);
     let Connection { crowded, is_spare, .. } = plain;
     let shaken = async move {
         let first = plain.read_u8().await?;
@@ -271,7 +274,7 @@ pub(crate) struct Arrival {
     pub(crate) lacks_tls: bool,
     /// A page of the console makes the call.
     pub(crate) is_of_page: bool,
-    /// The connection has a spare place.
+    /// The connection has a spare permit.
     pub(crate) is_spare: bool,
     /// The person for whom the page calls. It belongs to the connection, so no header of a call can claim it.
     pub(crate) person: Option<Arc<Person>>,
@@ -345,9 +348,9 @@ mod tests {
             let (here, mut client) = tokio::io::duplex(64);
             let mut connection = Connection::new(Box::new(here), None).awaiting(PREFACE_BYTES, sleep(PREFACE_TIMEOUT));
             client.write_all(&preface[..said]).await.unwrap();
-            let mut heard = vec![0; said];
-            connection.read_exact(&mut heard).await.unwrap();
-            assert_eq!(heard, preface[..said]);
+            let mut received = vec![0; said];
+            connection.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, preface[..said]);
             let next = timeout(2 * PREFACE_TIMEOUT, connection.read_u8()).await;
             let broken = matches!(next, Ok(Err(error)) if error.kind() == io::ErrorKind::TimedOut);
             assert_eq!(broken, breaks, "after {said} bytes");
@@ -388,19 +391,19 @@ mod tests {
 
     #[tokio::test]
     async fn silent_connections_have_less_time_when_few_places_are_left() {
-        let places = Places::new(4, Gauge::default());
+        let connections = ConnectionLimit::new(4, Gauge::default());
         let mut clients = Silent(Vec::new());
         let mut taken = Vec::new();
         for crowded in [false, false, true, true] {
-            let connection = places.accept(&mut clients).await.unwrap();
+            let connection = connections.accept(&mut clients).await.unwrap();
             let limit = if crowded { CROWDED_TIMEOUT } else { PREFACE_TIMEOUT };
-            assert_eq!(connection.patience(PREFACE_TIMEOUT), limit, "{} are taken", taken.len());
+            assert_eq!(connection.time_limit(PREFACE_TIMEOUT), limit, "{} are taken", taken.len());
             taken.push(connection);
         }
-        assert!(places.accept(&mut clients).now_or_never().is_none(), "the fifth waits");
+        assert!(connections.accept(&mut clients).now_or_never().is_none(), "the fifth waits");
         taken.clear();
-        assert_eq!(places.open.get(), 0);
-        assert!(!places.accept(&mut clients).await.unwrap().crowded);
+        assert_eq!(connections.open.get(), 0);
+        assert!(!connections.accept(&mut clients).await.unwrap().crowded);
     }
 
     #[tokio::test]
@@ -409,9 +412,9 @@ mod tests {
         let mut connection = Connection::new(Box::new(here), None).awaiting(3, pending());
         connection.first = Some(b'P');
         client.write_all(b"RI").await.unwrap();
-        let mut heard = [0; 3];
-        connection.read_exact(&mut heard).await.unwrap();
-        assert_eq!((&heard, connection.awaited), (b"PRI", 0));
+        let mut received = [0; 3];
+        connection.read_exact(&mut received).await.unwrap();
+        assert_eq!((&received, connection.awaited), (b"PRI", 0));
     }
 
     #[tokio::test]

@@ -94,7 +94,7 @@ where
 }
 
 /// Produces a reply in a task of its own. HTTP/2 does not poll a reply while its caller reads nothing, so only such a
-/// task can notice a stall and free the reply's memory and place.
+/// task can notice a stall and free the reply's memory and permit.
 fn send_in_task(job: Arc<Job>, mut body: Body) -> Body {
     let (sender, mut frames) = mpsc::channel::<Result<Frame<Bytes>, Status>>(1);
     tokio::spawn(async move {
@@ -107,7 +107,7 @@ fn send_in_task(job: Arc<Job>, mut body: Body) -> Body {
             };
             let Some(frame) = frame else { return };
             if !frame.as_ref().is_ok_and(Frame::is_data) {
-                // The place is free by the time that the caller learns of the end.
+                // The permit is free by the time that the caller learns of the end.
                 drop((body, job));
                 return room.send(frame);
             }
@@ -145,7 +145,7 @@ mod tests {
             let endless = stream::repeat_with(|| Ok::<_, Status>(Frame::data(Bytes::from_static(b"rows"))));
             replies.push(send_in_task(job, Body::new(StreamBody::new(endless))));
         }
-        let _place = workload.admit(Pool::Reports, Tenant::OPERATOR, Duration::from_secs(11)).await.expect("a place");
+        let _permit = workload.admit(Pool::Reports, Tenant::OPERATOR, Duration::from_secs(11)).await.expect("a place");
         let mut first = replies.remove(0);
         assert!(first.frame().await.is_some_and(|frame| frame.is_ok_and(|frame| frame.is_data())));
         let trailers = first.frame().await.expect("an end").expect("no error").into_trailers().expect("trailers");

@@ -24,8 +24,8 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
             validate_scores::report(request).map_err(ApiError::Invalid)?;
             let _admitted = api.admit_events(request.events.len())?;
             let mut results = api.node.router().report(request, deadline).await;
-            if let Some(witness) = &api.witness {
-                witness.reported(&request.events, &mut results);
+            if let Some(observer) = &api.observer {
+                observer.reported(&request.events, &mut results);
             }
             Ok(v1::ReportResponse { results })
         })

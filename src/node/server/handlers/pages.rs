@@ -132,7 +132,7 @@ fn page(pages: axum::Router, request: Request<Body>) -> impl Future<Output = Res
             pages.oneshot(request).await.unwrap_or_else(|never| match never {})
         };
         if is_http_1 {
-            // HTTP/1 has no pings, so an idle connection could keep its place for ever.
+            // HTTP/1 has no pings, so an idle connection could keep its permit for ever.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response.map(Body::new)

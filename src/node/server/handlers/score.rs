@@ -8,7 +8,7 @@ use std::{
 use andante_api::v1;
 use andante_base::{
     feature,
-    funnel::{Counts, Step},
+    funnel::{Step, StepCounts},
     rpc::{Method, Pool},
 };
 use andante_campaign::{spec::is_surface, token::surface_hash};
@@ -127,7 +127,7 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
         validate_scores::build_slate(call).map_err(|violations| invalid(api, &call.fields, violations))?;
         check_can_score(api)?;
         let reply = api.node.router().build_slate(call, Some(permit), deadline).await;
-        show_to_witness(api, call, &reply);
+        show_to_observer(api, call, &reply);
         Ok(reply)
     })
     .await
@@ -154,7 +154,7 @@ async fn finish_slate(api: &Api, request: Request<FinishCall>) -> Result<Respons
         check_level(api)?;
         check_can_score(api)?;
         let reply = api.node.router().finish_slate(call, Some(permit), deadline).await;
-        show_to_witness(api, &call.slate, &reply);
+        show_to_observer(api, &call.slate, &reply);
         Ok(v1::FinishSlateResponse { slate: Some(reply) })
     })
     .await
@@ -172,10 +172,10 @@ fn check_can_score(api: &Api) -> Result<(), ApiError> {
     Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into())
 }
 
-fn show_to_witness(api: &Api, call: &SlateCall, reply: &v1::BuildSlateResponse) {
-    if let Some(witness) = &api.witness {
-        witness.asked(&call.fields, call.history.as_ref().map(|history| history.times_ms.len()));
-        witness.placed(&call.fields.listener_id, &mut reply.placements().chain(&reply.held_out));
+fn show_to_observer(api: &Api, call: &SlateCall, reply: &v1::BuildSlateResponse) {
+    if let Some(observer) = &api.observer {
+        observer.asked(&call.fields, call.history.as_ref().map(|history| history.times_ms.len()));
+        observer.placed(&call.fields.listener_id, &mut reply.placements().chain(&reply.held_out));
     }
 }
 
@@ -189,13 +189,13 @@ fn invalid(api: &Api, request: &v1::BuildSlateRequest, violations: Vec<FieldViol
             let quoted = quoted.map(|value| format!(", but is {value:?}")).unwrap_or_default();
             format!("`{field}` {description}{quoted}")
         };
-        if let Some(witness) = &api.witness {
-            witness.refused(reason());
+        if let Some(observer) = &api.observer {
+            observer.refused(reason());
         }
         let cause = || Cause::Text(format!("requests are refused, because {}", reason()).into());
         let surface =
             if is_surface(surface) { Surface::Named(surface, surface_hash(surface)) } else { Surface::UNKNOWN };
-        api.node.router().funnels.count_loss(surface, Counts::of([(Step::Requests, 1)]), Step::Valid, cause);
+        api.node.router().funnels.count_loss(surface, StepCounts::of([(Step::Requests, 1)]), Step::Valid, cause);
     }
     ApiError::Invalid(violations)
 }

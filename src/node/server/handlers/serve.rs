@@ -39,6 +39,7 @@ use super::{
     http,
     incoming::connections,
     jobs::JobsLayer,
+    observer::CallObserver,
     opt_in::OptInHandler,
     outcome::OutcomeHandler,
     owner::OwnerHandler,
@@ -46,7 +47,6 @@ use super::{
     score::ScoreLayer,
     server::ServerHandler,
     track::TrackHandler,
-    witness::Witness,
 };
 use crate::node::Node;
 
@@ -68,7 +68,7 @@ pub struct ServeConfig {
     /// The web pages on the gRPC port, if it has any.
     pub pages: Option<Pages>,
     /// Who else sees the calls of rankers.
-    pub witness: Option<Arc<dyn Witness>>,
+    pub observer: Option<Arc<dyn CallObserver>>,
 }
 
 impl ServeConfig {
@@ -81,7 +81,7 @@ impl ServeConfig {
             auth: false,
             connection_age: Duration::ZERO,
             pages: None,
-            witness: None,
+            observer: None,
         }
     }
 }
@@ -143,7 +143,7 @@ pub async fn serve<'a>(
 ) -> anyhow::Result<()> {
     let (drain, draining) = watch::channel(false);
     let mut api = Api::new(Arc::clone(&node), Arc::clone(&env.clock), draining.clone());
-    api.witness = config.witness;
+    api.observer = config.observer;
     let api = Arc::new(api);
     let (health, serves) = watch::channel(node.has_been_in_sync());
     let health_server = HealthHandler { node: Arc::clone(&node), serves, draining: draining.clone() };

@@ -69,8 +69,8 @@ fn archive_lag_ms(schedule: &BackupSchedule, now_ms: u64) -> u64 {
     if schedule.archived_ms == 0 {
         return 0;
     }
-    let is_reporting = now_ms < schedule.heard_ms.saturating_add(REPORT_VALID_MS);
-    let at_ms = if is_reporting { schedule.heard_ms } else { now_ms };
+    let is_reporting = now_ms < schedule.received_ms.saturating_add(REPORT_VALID_MS);
+    let at_ms = if is_reporting { schedule.received_ms } else { now_ms };
     at_ms.saturating_sub(schedule.archived_ms)
 }
 
@@ -124,7 +124,7 @@ fn note(schedules: &mut Vec<BackupSchedule>, report: &BackupReport, now_ms: u64)
     if let Some(at) = known {
         let there = &schedules[at];
         // A clock may have stepped back since.
-        if there.keeper != *keeper && there.heard_ms.abs_diff(now_ms) < SILENT_MS {
+        if there.keeper != *keeper && there.received_ms.abs_diff(now_ms) < SILENT_MS {
             return Some(there.keeper.clone());
         }
         since_ms = there.since_ms.min(now_ms);
@@ -132,13 +132,13 @@ fn note(schedules: &mut Vec<BackupSchedule>, report: &BackupReport, now_ms: u64)
     let reported = BackupSchedule {
         target: target.clone(),
         keeper: keeper.clone(),
-        heard_ms: if *leaving { now_ms.saturating_sub(SILENT_MS) } else { now_ms },
+        received_ms: if *leaving { now_ms.saturating_sub(SILENT_MS) } else { now_ms },
         since_ms,
         every_ms: *every_ms,
         latest_ms: *latest_ms,
         archived_ms: *archived_ms,
     };
-    let oldest = || (0..schedules.len()).min_by_key(|at| schedules[*at].heard_ms);
+    let oldest = || (0..schedules.len()).min_by_key(|at| schedules[*at].received_ms);
     match known.or_else(|| oldest().filter(|_| schedules.len() >= TARGETS_MAX)) {
         Some(at) => schedules[at] = reported,
         None => schedules.push(reported),

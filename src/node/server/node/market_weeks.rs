@@ -117,14 +117,14 @@ fn decode(value: &[u8]) -> MarketWeek {
 }
 
 /// What this node has counted and not written yet.
-struct Counts {
+struct UnwrittenCounts {
     /// Begin of what is being counted, UTC milliseconds.
     since_ms: u64,
     /// Hours by market, the oldest first.
     unwritten: BTreeMap<String, Vec<(u64, HourCount)>>,
 }
 
-impl Counts {
+impl UnwrittenCounts {
     /// Whether the hour that is being counted is over.
     fn is_due(&self, now_ms: u64) -> bool {
         now_ms / HOUR_MS != self.since_ms / HOUR_MS
@@ -156,7 +156,7 @@ pub(super) struct WeekRecorder {
     router: Arc<Router>,
     clock: Arc<NodeClock>,
     writer: Writer,
-    counts: Mutex<Counts>,
+    counts: Mutex<UnwrittenCounts>,
 }
 
 impl WeekRecorder {
@@ -164,7 +164,7 @@ impl WeekRecorder {
     pub(super) fn new(host: Arc<Host>, router: Arc<Router>, clock: Arc<NodeClock>) -> Arc<Self> {
         let identity = host.identity();
         let writer = Writer { node_id: identity.node_id, boot_id: identity.boot_id };
-        let counts = Mutex::new(Counts { since_ms: clock.agreed_ms(), unwritten: BTreeMap::new() });
+        let counts = Mutex::new(UnwrittenCounts { since_ms: clock.agreed_ms(), unwritten: BTreeMap::new() });
         Arc::new(Self { host, router, clock, writer, counts })
     }
 
@@ -277,7 +277,7 @@ mod tests {
     fn parts_of_an_hour_are_kept_unless_they_are_too_short_to_tell() {
         let minutes = |minutes: u64| HOUR * HOUR_MS + minutes * 60_000;
         let requests = |requests| vec![("SE".to_owned(), requests)];
-        let mut counts = Counts { since_ms: minutes(30), unwritten: BTreeMap::new() };
+        let mut counts = UnwrittenCounts { since_ms: minutes(30), unwritten: BTreeMap::new() };
         assert!(!counts.is_due(minutes(59)) && counts.is_due(minutes(60)));
         counts.end_hour(minutes(61), requests(5));
         // A minute, and a clock that went back.

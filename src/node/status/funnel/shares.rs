@@ -7,7 +7,7 @@
 use std::{ops::RangeInclusive, sync::LazyLock};
 
 use andante_base::{
-    funnel::{Counts, LATEST_MS, Step, WINDOW_MS},
+    funnel::{LATEST_MS, Step, StepCounts, WINDOW_MS},
     records::{FunnelHistory, StepEvidence, StepHistory, SurfaceHistory},
     words,
 };
@@ -88,7 +88,7 @@ impl<'a> Judged<'a> {
     }
 
     /// The evidence of a span in which the surface had these `counts`, and all surfaces together had those of the `service`.
-    fn evidence(&self, counts: &Counts, service: &Counts, span_ms: u64) -> StepEvidence {
+    fn evidence(&self, counts: &StepCounts, service: &StepCounts, span_ms: u64) -> StepEvidence {
         let input = counts[self.before] as f64;
         let output = counts[self.step] as f64;
         let expected = match self.usual_share {
@@ -112,7 +112,7 @@ impl<'a> Judged<'a> {
     ///
     /// The shares of candidates and placements also fall when a large campaign ends or reaches its daily cap. The campaigns
     /// that remain then still get what they are used to.
-    fn lacking_plays(&self, lacks: f64, service: &Counts, span_ms: u64) -> (f64, f64) {
+    fn lacking_plays(&self, lacks: f64, service: &StepCounts, span_ms: u64) -> (f64, f64) {
         let Observed { due, now_ms, .. } = self.observed;
         let windows = span_ms as f64 / WINDOW_MS as f64;
         let usual_requests = self.history.service.as_ref().and_then(|past| requests::mean_of_last_day(past, *now_ms));
@@ -130,7 +130,7 @@ impl<'a> Judged<'a> {
 
     /// Whether a lack of unbilled plays in these counts would show overbilling. A log that brings the full plays of earlier
     /// placements also lowers their share, but skips then still arrive.
-    fn could_overbill(&self, counts: &Counts) -> bool {
+    fn could_overbill(&self, counts: &StepCounts) -> bool {
         let is_log = counts[Step::Heard] > 2 * counts[Step::Placements];
         self.usual_share.is_some_and(|share| UNBILLED_SHARES.contains(&share))
             && (!is_log || counts[Step::Unbilled] == 0)

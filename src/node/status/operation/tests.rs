@@ -23,7 +23,7 @@ fn reports(voters: &[NodeId], followers: &[(NodeId, u64, u64, u64)]) -> Reports 
     let follower = |&(node_id, lag, snapshot_bytes_sent, snapshot_bytes): &(NodeId, u64, u64, u64)| FollowerReport {
         node_id,
         matched: 100_000 - lag,
-        heard_ms_ago: 5,
+        last_reply_ms_ago: 5,
         snapshot_bytes_sent,
         snapshot_bytes,
         snapshot_ms: 4_000,

@@ -217,7 +217,7 @@ pub mod read_campaigns_request {
         LowestBudget(::prost::alloc::string::String),
         /// A part of the campaigns that carry opt-ins.
         #[prost(message, tag = "14")]
-        Carriers(super::ReadCarriers),
+        OptInParts(super::ReadOptInParts),
         /// Tracks of one shard's part of the register.
         #[prost(message, tag = "15")]
         Register(super::ReadRegister),
@@ -308,45 +308,45 @@ pub struct RegisterPart {
     #[prost(bool, tag = "7")]
     pub lacks_former: bool,
 }
-/// Selects the present and the former carriers of one shard.
+/// Selects the present and the former opt-in parts of one shard.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReadCarriers {
+pub struct ReadOptInParts {
     /// The shard.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
     /// Their owner. Empty means all owners.
     #[prost(string, tag = "2")]
     pub owner: ::prost::alloc::string::String,
-    /// Only the carriers after this name and the incarnation below are read.
+    /// Only the opt-in parts after this name and the incarnation below are read.
     #[prost(string, tag = "3")]
     pub after: ::prost::alloc::string::String,
     /// See `after`.
     #[prost(uint32, tag = "5")]
     pub after_incarnation: u32,
     /// If this is set, the answer has their logs as of this time, in UTC milliseconds. Otherwise it leaves out the former
-    /// carriers.
+    /// opt-in parts.
     #[prost(uint64, optional, tag = "4")]
     pub logs_at_ms: ::core::option::Option<u64>,
     /// If this is not empty, the answer has only `coming`, for the tracks with these hashes.
     #[prost(fixed64, repeated, tag = "6")]
     pub coming_tracks: ::prost::alloc::vec::Vec<u64>,
 }
-/// The carriers of some consecutive names.
+/// The opt-in parts of some consecutive names.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CarriersPart {
-    /// The carriers, sorted by name and incarnation.
+pub struct OptInPartsPage {
+    /// The opt-in parts, sorted by name and incarnation.
     #[prost(message, repeated, tag = "1")]
-    pub carriers: ::prost::alloc::vec::Vec<CarrierView>,
+    pub opt_in_parts: ::prost::alloc::vec::Vec<OptInPartView>,
     /// The read of the next part, if more may follow.
     #[prost(message, optional, tag = "2")]
-    pub next: ::core::option::Option<ReadCarriers>,
-    /// Roughly the memory that the records of these carriers take, including the former ones.
+    pub next: ::core::option::Option<ReadOptInParts>,
+    /// Roughly the memory that the records of these opt-in parts take, including the former ones.
     #[prost(uint64, tag = "4")]
     pub recorded_bytes: u64,
     /// The times whose commands the shard may have lost, if the request asked for logs.
     #[prost(message, repeated, tag = "3")]
     pub lost: ::prost::alloc::vec::Vec<::andante_campaign::proto::LostTime>,
-    /// Those of the `coming_tracks` that a carrier gains with the next month, unless they are barred.
+    /// Those of the `coming_tracks` that an opt-in part gains with the next month, unless they are barred.
     #[prost(message, repeated, tag = "5")]
     pub coming: ::prost::alloc::vec::Vec<ComingTrack>,
 }
@@ -360,10 +360,10 @@ pub struct ComingTrack {
     #[prost(string, tag = "2")]
     pub owner: ::prost::alloc::string::String,
 }
-/// A present or a former carrier.
+/// A present or a former opt-in part.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CarrierView {
-    /// Its settings and its state. A former carrier has `deleted_ms`.
+pub struct OptInPartView {
+    /// Its settings and its state. A former opt-in part has `deleted_ms`.
     #[prost(message, optional, tag = "1")]
     pub campaign: ::core::option::Option<::andante_campaign::proto::Campaign>,
     /// The size of its log.
@@ -593,7 +593,7 @@ pub struct ListCampaigns {
     /// Whether `owners` is compared with the normal form of each campaign's owner.
     #[prost(bool, tag = "14")]
     pub any_spelling: bool,
-    /// Whether the carriers of opt-ins are listed too.
+    /// Whether the opt-in parts of opt-ins are listed too.
     #[prost(bool, tag = "16")]
     pub with_opt_ins: bool,
     /// Whether only the campaigns that need attention are listed.
@@ -645,9 +645,9 @@ pub struct ReadCampaignsResponse {
     /// The lowest budget, if the request asked for it and the campaign exists.
     #[prost(uint64, optional, tag = "11")]
     pub lowest_budget_micros: ::core::option::Option<u64>,
-    /// A part of the carriers, if the request asked for it.
+    /// A page of the opt-in parts, if the request asked for it.
     #[prost(message, optional, tag = "16")]
-    pub carriers: ::core::option::Option<CarriersPart>,
+    pub opt_in_parts: ::core::option::Option<OptInPartsPage>,
     /// A part of the track register, if the request asked for it.
     #[prost(message, optional, tag = "20")]
     pub register: ::core::option::Option<RegisterPart>,

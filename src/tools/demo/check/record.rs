@@ -8,7 +8,7 @@ use std::{
 
 use andante_api::v1::{self, OutcomeKind, OutcomeStatus};
 use andante_campaign::limits::MIN_STREAM_DEFAULT_MS;
-use andante_server::handlers::Witness;
+use andante_server::handlers::CallObserver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -120,12 +120,12 @@ impl Record {
     }
 }
 
-pub(super) struct NodeWitness {
+pub(super) struct NodeObserver {
     pub(super) node: usize,
     pub(super) record: Arc<Mutex<Record>>,
 }
 
-impl Witness for NodeWitness {
+impl CallObserver for NodeObserver {
     fn asked(&self, request: &v1::BuildSlateRequest, history: Option<usize>) {
         let mut record = self.record.lock();
         *record.requests_by_node.entry(self.node).or_default() += 1;

@@ -122,7 +122,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let rejects = rejects.or_else(|| Some(state.as_ref()?.join("rejects.jsonl")));
     let rejects = rejects.unwrap_or_else(|| "andante-rejects.jsonl".into());
-    let patience = give_up_after.map(Duration::from_millis);
+    let outage_timeout = give_up_after.map(Duration::from_millis);
     let view = View::new(output, rejects.clone());
     let monitor = view.monitor();
     let stop = CancellationToken::new();
@@ -130,7 +130,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Some(address) => Some(metrics::serve(address, monitor.clone(), output).await?),
         None => None,
     };
-    let options = IngestOptions { mapping, state, rejects, patience };
+    let options = IngestOptions { mapping, state, rejects, outage_timeout };
     let unfinished = "stopped before the last rows had their results. The next run repeats the rows of files";
     let ended = tokio::select! {
         biased;

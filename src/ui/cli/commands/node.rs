@@ -243,7 +243,7 @@ async fn serve(
         auth,
         connection_age: Duration::from_millis(config.max_connection_age_ms),
         pages: config.console.then(|| console::pages(protection, &env)).transpose()?,
-        witness: None,
+        observer: None,
     };
     // The reason why the node must stop at once, if there is one.
     let (fatal, mut was_fatal) = oneshot::channel();

@@ -8,7 +8,7 @@ pub(super) mod sent;
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use andante_api::v1::{BaseVersion, CampaignSpec, ForecastCampaignsRequest, ImportCampaignsRequest, Role};
-use andante_base::work::Place;
+use andante_base::work::Permit;
 use andante_client::Deadlines;
 use andante_files::sheet;
 use andante_ui_shared::{
@@ -165,12 +165,12 @@ async fn import(
     sent: &Sent,
     file: &File,
     options: Options,
-    place: Place,
+    permit: Permit,
 ) -> Result<(Outcome, Imported), Failure> {
     let is_confirmed = sent.fields.get("step") == "apply";
     let now_ms = visit.info.now_ms;
     let origin_ms = sent.fields.get("reviewed-at").parse().ok().filter(|_| is_confirmed).unwrap_or(now_ms);
-    let (campaigns, findings, _place) = read(file.clone(), options.clone(), origin_ms, place).await?;
+    let (campaigns, findings, _permit) = read(file.clone(), options.clone(), origin_ms, permit).await?;
     let versions =
         unless_down(versions(visit, &campaigns), shard_outage(visit)).await.map_err(|problem| *problem.failure)?;
     let fingerprint = fingerprint(file, &options, &versions);
@@ -276,13 +276,13 @@ async fn forecast_of(
     Some(Panel::of_sheet(visit, campaigns, is_cut).await)
 }
 
-/// Reads the file, and returns the upload's place with it. The place stays taken until the reading has stopped, even if
+/// Reads the file, and returns the upload's permit with it. The permit stays taken until the reading has stopped, even if
 /// the request is dropped.
 async fn read<P: Send + 'static>(
     file: File,
     options: Options,
     origin_ms: u64,
-    place: P,
+    permit: P,
 ) -> anyhow::Result<(Vec<Given>, Findings, P)> {
     let dropped = CancellationToken::new();
     let _request = dropped.clone().drop_guard();
@@ -296,7 +296,7 @@ async fn read<P: Send + 'static>(
             file::each_of(sheet.map_err(unread)?, Path::new(""), reading, origin_ms, CAMPAIGNS_MAX + 1, take)?;
         let why = match campaigns.len() {
             0 => "the file has no campaigns".to_owned(),
-            1..=CAMPAIGNS_MAX => return Ok((campaigns, findings, place)),
+            1..=CAMPAIGNS_MAX => return Ok((campaigns, findings, permit)),
             _ => format!("the file has more than {} campaigns. {USE_THE_COMMAND}", text::count(CAMPAIGNS_MAX as u64)),
         };
         Err(Failure::usage(why).into())

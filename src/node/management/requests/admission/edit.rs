@@ -6,7 +6,7 @@ use std::sync::Arc;
 use andante_api::v1::{BaseVersion, CampaignSpec};
 use andante_base::blocked;
 use andante_campaign::{
-    book::carriers::NOT_ONE_BY_ONE,
+    book::opt_in_parts::NOT_ONE_BY_ONE,
     goal::Goal,
     proto::{Campaign, Spec},
     token::{campaign_key, track_key},
@@ -62,7 +62,7 @@ pub(in crate::requests) struct Verdict {
     pub track_warnings: Vec<String>,
 }
 
-/// Refuses the carrier of an opt-in, which changes only with its selection.
+/// Refuses the opt-in part of an opt-in, which changes only with its selection.
 pub(in crate::requests) fn check_editable(spec: &Spec) -> Result<(), ApiError> {
     match spec.goal() {
         Goal::OptIn => Err(ApiError::invalid("spec.name", NOT_ONE_BY_ONE)),

@@ -22,7 +22,7 @@ pub(in crate::requests) struct Tracks {
     owner: String,
     allowed: Allowed,
     is_bound: bool,
-    /// The tracks that the campaign already has under this owner. They stay as they are, and bars govern them.
+    /// The tracks that the campaign already has under this owner. They stay as they are, and restrictions govern them.
     kept: BTreeSet<String>,
 }
 
@@ -137,8 +137,9 @@ impl Tracks {
 
     /// The new tracks among these ids that the owner may not promote.
     pub(in crate::requests) fn violations(&self, ids: &[String]) -> Vec<FieldViolation> {
-        let bars = self.new_ones(ids).filter_map(|id| self.lookup.forbids(self.allowed, &self.owner, id));
-        let mut named: Vec<String> = bars.map(|bar| format!("{:?} ({})", bar.track, bar.why())).collect();
+        let restrictions = self.new_ones(ids).filter_map(|id| self.lookup.forbids(self.allowed, &self.owner, id));
+        let mut named: Vec<String> =
+            restrictions.map(|restriction| format!("{:?} ({})", restriction.track, restriction.why())).collect();
         let more = named.split_off(named.len().min(NAMED_MAX)).len();
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         let rule = match self.allowed {

@@ -20,7 +20,7 @@ use super::{Asker, TRACKS_MAX, reply};
 use crate::{
     Forecast, Inquiry, ListFilter, ListQuery, Management,
     artists::ArtistSearch,
-    requests::{campaign::check_owner, error::ApiError, opt_in::follow::carrier_terms, owner},
+    requests::{campaign::check_owner, error::ApiError, opt_in::follow::opt_in_part_terms, owner},
 };
 
 const PERIOD_DEFAULT_MS: u64 = 30 * DAY_MS;
@@ -210,7 +210,7 @@ fn settings(
     check_owner(&format!("{prefix}owner"), &owner, asker.caller)?;
     let start_ms = asker.management.agreed_ms();
     let end_ms = start_ms + if period_ms == 0 { PERIOD_DEFAULT_MS } else { period_ms };
-    let terms = carrier_terms(asker.management, &owner);
+    let terms = opt_in_part_terms(asker.management, &owner);
     Ok(Spec { owner, markets, surfaces, start_ms, end_ms, ..terms })
 }
 

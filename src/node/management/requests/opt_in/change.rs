@@ -1,6 +1,6 @@
-//! Makes a change of a selection: it raises the owner's fence, reads the carriers, plans, and writes.
+//! Makes a change of a selection: it raises the owner's fence, reads the opt-in parts, plans, and writes.
 //!
-//! The steps are repeated if a carrier or the terms have changed meanwhile, or if a later change has overtaken this one.
+//! The steps are repeated if an opt-in part or the terms have changed meanwhile, or if a later change has overtaken this one.
 //! Every write leaves a valid selection, so a failure at any point only leaves the change incomplete.
 
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ use crate::{
 const ROUNDS_MAX: u32 = 12;
 /// Clients may retry after this time if other changes kept interfering.
 const RETRY_AFTER_MS: u64 = 500;
-/// The artists of one owner that get carriers of their own, and the part of a node's campaigns that they may be.
+/// The artists of one owner that get opt-in parts of their own, and the part of a node's campaigns that they may be.
 const ARTISTS_MAX: u64 = 100_000;
 const ARTISTS_PART: u64 = 20;
 /// The records that an owner may cause, as a base and for each track that it may opt in. That is enough to replace all
@@ -78,7 +78,7 @@ pub async fn run(
     Ok(SelectionDifference { refused: resolved.refused, refused_total: resolved.refused_total, ..difference })
 }
 
-/// Keeps the changes that an owner has scheduled for the next month from ending the pause of its carriers.
+/// Keeps the changes that an owner has scheduled for the next month from ending the pause of its opt-in parts.
 #[boxed]
 pub(in crate::requests) async fn follow_pause(
     management: &Management,
@@ -86,7 +86,7 @@ pub(in crate::requests) async fn follow_pause(
     owner: &str,
     deadline: Instant,
 ) -> Result<(), ApiError> {
-    let selection = management.carriers.selection(owner, management.agreed_ms(), deadline).await?;
+    let selection = management.opt_in_parts.selection(owner, management.agreed_ms(), deadline).await?;
     let change = &selection.change_after_pause().await;
     let job = Job { management, caller, owner, change, etag: "", is_limited: false, may_withdraw_most: true, deadline };
     job.make().await.map(drop)
@@ -164,7 +164,7 @@ impl Job<'_> {
         for _ in 0..ROUNDS_MAX {
             if !is_fenced {
                 (is_fenced, is_admitted) =
-                    (management.carriers.fence_opt_in(owner, &mut stamp, deadline).await?, false);
+                    (management.opt_in_parts.fence_opt_in(owner, &mut stamp, deadline).await?, false);
                 continue;
             }
             // Tracks that the first half has released must not be refused as new ones.
@@ -175,9 +175,11 @@ impl Job<'_> {
             let writes = std::mem::take(&mut plan.writes);
             is_admitted = true;
             *has_written |= !writes.is_empty();
-            let unwritten =
-                management.carriers.set_carriers(owner, order, writes, self.caller.author.as_ref(), deadline).await?;
-            // New terms can have missed the carriers that were created meanwhile.
+            let unwritten = management
+                .opt_in_parts
+                .set_opt_in_parts(owner, order, writes, self.caller.author.as_ref(), deadline)
+                .await?;
+            // New terms can have missed the opt-in parts that were created meanwhile.
             read_directory(self.management, deadline).await?;
             let is_done = !unwritten.is_overtaken && !unwritten.is_stale && unwritten.taken.is_empty();
             if is_done && !plan.is_first_half && self.room(stamp).terms == room.terms {
@@ -196,7 +198,8 @@ impl Job<'_> {
     /// Reads the selection and plans the change.
     async fn plan(&self, room: &Room, admits: bool) -> Result<(Selection, Plan), ApiError> {
         let management = self.management;
-        let before = Box::pin(management.carriers.selection(self.owner, management.agreed_ms(), self.deadline)).await?;
+        let before =
+            Box::pin(management.opt_in_parts.selection(self.owner, management.agreed_ms(), self.deadline)).await?;
         if admits && !self.etag.is_empty() && before.etag(self.change.request_hash).await != self.etag {
             let why = "the selection has changed, or a new month has begun, since the difference was shown. Look at the \
                        difference again";
@@ -212,10 +215,10 @@ impl Job<'_> {
         Ok((before, plan))
     }
 
-    /// What the owner's terms and the node's limits leave for the carriers.
+    /// What the owner's terms and the node's limits leave for the opt-in parts.
     fn room(&self, stamp: u64) -> Room {
         let management = self.management;
-        let terms = follow::carrier_terms(self.management, self.owner);
+        let terms = follow::opt_in_part_terms(self.management, self.owner);
         let tracks_max = max_tracks(self.management, self.caller, self.owner);
         let artists_max = ARTISTS_MAX.min(tracks_max).min(management.settings.max_campaigns / ARTISTS_PART) as usize;
         Room { artists_max, tracks_max: tracks_max as usize, terms, taken: BTreeSet::new(), spare_part: stamp }
@@ -245,7 +248,7 @@ impl Job<'_> {
              expired. Ask the operator"
                 .to_owned()
         } else {
-            let new = plan.after.carriers.len() - before.carriers.len();
+            let new = plan.after.opt_in_parts.len() - before.opt_in_parts.len();
             return if new > 0 { Ok(management.campaigns.admit_new_campaigns(new)?) } else { Ok(()) };
         };
         Err(WriteError::Limited { reason }.into())

@@ -1,14 +1,14 @@
-//! `ExportOptIns`: turns the logs of carriers into records, one shard after the other.
+//! `ExportOptIns`: turns the logs of opt-in parts into records, one shard after the other.
 
 use andante_api::v1::{self, OptInRecord};
 use andante_base::{calendar, work::checkpoint};
 use andante_campaign::{
     day::DAY_MS,
-    limits::CARRIER_KEPT_MS,
+    limits::OPT_IN_PART_KEPT_MS,
     proto::{Caller, OptInTargets},
 };
 use andante_macros::boxed;
-use andante_router::peer::v1::{CarrierView, ReadCarriers};
+use andante_router::peer::v1::{OptInPartView, ReadOptInParts};
 use andante_rules::register::{self, NAME_BYTES_MAX};
 use prost::Message as _;
 use tokio::time::Instant;
@@ -29,9 +29,9 @@ struct Position {
     /// The time of the first page.
     now_ms: u64,
     shard: u32,
-    /// The name and the incarnation of the last carrier that is complete.
+    /// The name and the incarnation of the last opt-in part that is complete.
     after: (String, u32),
-    /// The records of the next carrier that earlier pages had.
+    /// The records of the next opt-in part that earlier pages had.
     skipped: usize,
 }
 
@@ -59,7 +59,7 @@ pub async fn page(
     deadline: Instant,
 ) -> Result<v1::ExportOptInsResponse, ApiError> {
     let owner = match &*asked.owner {
-        // A token that is bound to several owners reads all carriers, and gets the records of its own.
+        // A token that is bound to several owners reads all opt-in parts, and gets the records of its own.
         "" => owner_of("", caller).unwrap_or_default(),
         given => owner_of(given, caller)?,
     };
@@ -78,7 +78,7 @@ pub async fn page(
         from_ms,
         until_ms: ends_ms.min(at.now_ms),
         is_final: ends_ms + FINAL_AFTER_MS <= at.now_ms,
-        may_be_incomplete: from_ms + CARRIER_KEPT_MS < at.now_ms,
+        may_be_incomplete: from_ms + OPT_IN_PART_KEPT_MS < at.now_ms,
         ..Default::default()
     };
     // The register can add a title and an artist to each record.
@@ -90,7 +90,7 @@ pub async fn page(
         }
         let (after, after_incarnation) = at.after.clone();
         let logs_at_ms = Some(at.now_ms);
-        let query = ReadCarriers {
+        let query = ReadOptInParts {
             shard: at.shard,
             owner: owner.clone(),
             after,
@@ -98,9 +98,9 @@ pub async fn page(
             logs_at_ms,
             ..Default::default()
         };
-        let part = management.carriers.carriers(&query, deadline).await?;
+        let part = management.opt_in_parts.opt_in_parts(&query, deadline).await?;
         page.may_be_incomplete |= part.lost.iter().any(|lost| lost.from_ms < page.until_ms && from_ms < lost.until_ms);
-        for CarrierView { campaign, log, .. } in part.carriers {
+        for OptInPartView { campaign, log, .. } in part.opt_in_parts {
             checkpoint().await;
             let campaign = campaign.unwrap_or_default();
             let log = log.unwrap_or_default();

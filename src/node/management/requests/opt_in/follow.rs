@@ -1,6 +1,6 @@
-//! Gives the carriers of opt-ins the settings that follow from their owners' terms and from the cluster's late window.
+//! Gives the opt-in parts of opt-ins the settings that follow from their owners' terms and from the cluster's late window.
 //!
-//! Each leader checks its own carriers when those may have changed and when it begins to lead, so no crash loses a change.
+//! Each leader checks its own opt-in parts when those may have changed and when it begins to lead, so no crash loses a change.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
@@ -12,7 +12,7 @@ use andante_campaign::{
     proto::{Author, Spec},
 };
 use andante_cluster::ShardId;
-use andante_router::peer::v1::{CarrierView, CarriersPart, ReadCarriers};
+use andante_router::peer::v1::{OptInPartView, OptInPartsPage, ReadOptInParts};
 use andante_rules::terms;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -28,15 +28,15 @@ use crate::{
 
 /// The longest wait for the writes to one part of a shard.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// The owners whose carriers are written at the same time.
+/// The owners whose opt-in parts are written at the same time.
 const OWNERS_AT_ONCE: usize = 16;
 /// The author of these changes in the change log and in the feed.
 const AUTHOR: &str = "owner's terms";
-/// How often a call tries to update carriers that others are changing. Their shard's leader updates them in any case.
+/// How often a call tries to update opt-in parts that others are changing. Their shard's leader updates them in any case.
 const TRIES: u32 = 3;
 
-/// The settings that an owner's carriers must have.
-pub(in crate::requests) fn carrier_terms(management: &Management, owner: &str) -> Spec {
+/// The settings that an owner's opt-in parts must have.
+pub(in crate::requests) fn opt_in_part_terms(management: &Management, owner: &str) -> Spec {
     let free = CampaignSpec { goal_plays: MICROS_MAX, ..CampaignSpec::default() };
     let settings = management.cluster_settings();
     let mut spec = match admission::terms_of(management, &admission::record(management, owner)) {
@@ -47,7 +47,7 @@ pub(in crate::requests) fn carrier_terms(management: &Management, owner: &str) -
     selection::terms_of(&wire_spec::to_book(&spec, 0))
 }
 
-/// Updates one owner's carriers in all shards, without waiting for their leaders' next round.
+/// Updates one owner's opt-in parts in all shards, without waiting for their leaders' next round.
 pub(in crate::requests) async fn update_now(
     management: &Management,
     owner: &str,
@@ -55,8 +55,8 @@ pub(in crate::requests) async fn update_now(
 ) -> Result<(), ApiError> {
     for _ in 0..TRIES {
         let views = Mutex::new(Vec::new());
-        let take = |part: CarriersPart| views.lock().extend(part.carriers);
-        management.carriers.for_each_part_of_carriers(owner, &take, deadline).await?;
+        let take = |part: OptInPartsPage| views.lock().extend(part.opt_in_parts);
+        management.opt_in_parts.for_each_page_of_opt_in_parts(owner, &take, deadline).await?;
         if update(management, owner.to_owned(), views.into_inner(), deadline).await? {
             break;
         }
@@ -64,7 +64,7 @@ pub(in crate::requests) async fn update_now(
     Ok(())
 }
 
-/// Keeps the carriers in the shards that this node leads up to date.
+/// Keeps the opt-in parts in the shards that this node leads up to date.
 pub(crate) struct TermsKeeper {
     management: Arc<Management>,
     terms_version: u64,
@@ -121,19 +121,19 @@ async fn catch_up(management: &Management, deadline: Instant) -> Result<(), ApiE
     Ok(Box::pin(management.accounts.catch_up_all(deadline)).await?)
 }
 
-/// Updates the carriers of a shard's local replica. An error says why one of them is not up to date.
+/// Updates the opt-in parts of a shard's local replica. An error says why one of them is not up to date.
 async fn update_shard(management: &Management, shard: ShardId) -> Result<(), String> {
-    let mut next = Some(ReadCarriers { shard: shard.0, ..ReadCarriers::default() });
+    let mut next = Some(ReadOptInParts { shard: shard.0, ..ReadOptInParts::default() });
     let mut result = Ok(());
     while let Some(query) = next {
-        let part = management.carriers.carriers_here(&query).await.ok_or("the shard has left this node")?;
+        let part = management.opt_in_parts.opt_in_parts_here(&query).await.ok_or("the shard has left this node")?;
         let deadline = Instant::now() + WAIT_MAX;
         // A node that is behind would bring back old terms.
-        if !part.carriers.is_empty() {
+        if !part.opt_in_parts.is_empty() {
             catch_up(management, deadline).await.map_err(cause_of)?;
         }
-        let mut by_owner: BTreeMap<String, Vec<CarrierView>> = BTreeMap::new();
-        for view in part.carriers {
+        let mut by_owner: BTreeMap<String, Vec<OptInPartView>> = BTreeMap::new();
+        for view in part.opt_in_parts {
             let spec = view.campaign.as_ref().and_then(|campaign| campaign.spec.as_ref());
             let owner = spec.map(|spec| spec.owner.clone()).unwrap_or_default();
             by_owner.entry(owner).or_default().push(view);
@@ -159,21 +159,22 @@ async fn update_shard(management: &Management, shard: ShardId) -> Result<(), Str
     result
 }
 
-/// Updates some carriers of one owner. Returns false if one of them has changed since it was read.
+/// Updates some opt-in parts of one owner. Returns false if one of them has changed since it was read.
 async fn update(
     management: &Management,
     owner: String,
-    views: Vec<CarrierView>,
+    views: Vec<OptInPartView>,
     deadline: Instant,
 ) -> Result<bool, WriteError> {
     let before = Selection::new(&owner, views, 0, management.agreed_ms()).await;
     let change = Change { action: SelectionAction::Add, ..Change::default() };
-    let room = Room { terms: carrier_terms(management, &owner), ..Room::default() };
+    let room = Room { terms: opt_in_part_terms(management, &owner), ..Room::default() };
     let writes = Box::pin(selection::plan(&before, &change, &room)).await.writes;
-    // Fences keep a track out of two carriers. These writes move no track, so they use a stamp that no fence stops.
+    // Fences keep a track out of two opt-in parts. These writes move no track, so they use a stamp that no fence stops.
     // Each write names the revision that it has read, so it cannot overwrite a concurrent change.
     let order = (u64::MAX, before.at_ms);
     let author = Author { name: AUTHOR.into(), ..Author::default() };
-    let unwritten = Box::pin(management.carriers.set_carriers(&owner, order, writes, Some(&author), deadline)).await?;
+    let unwritten =
+        Box::pin(management.opt_in_parts.set_opt_in_parts(&owner, order, writes, Some(&author), deadline)).await?;
     Ok(!unwritten.is_stale)
 }

@@ -14,7 +14,7 @@ use super::{change::max_tracks, paged::Listing};
 use crate::{
     Management,
     requests::error::ApiError,
-    selection::{Carrier, NEXT_MONTH, Selection, THIS_MONTH},
+    selection::{NEXT_MONTH, OptInPart, Selection, THIS_MONTH},
 };
 
 const PAGE_SIZE_DEFAULT: u32 = 1_000;
@@ -37,11 +37,11 @@ pub(super) fn has_cost_limit(management: &Management) -> bool {
 pub async fn summary(management: &Management, caller: &Caller, selection: &Selection) -> v1::Selection {
     let owner = &selection.owner;
     let mut stopped_tracks = 0;
-    for carrier in &selection.carriers {
+    for opt_in_part in &selection.opt_in_parts {
         checkpoint().await;
-        let tracks = carrier.months[THIS_MONTH].tracks.iter();
+        let tracks = opt_in_part.months[THIS_MONTH].tracks.iter();
         stopped_tracks +=
-            tracks.filter(|track| why_stopped(management, owner, carrier, track).is_some()).count() as u64;
+            tracks.filter(|track| why_stopped(management, owner, opt_in_part, track).is_some()).count() as u64;
     }
     let stopped = match (management.blocked.is_suspended(owner), has_cost_limit(management)) {
         _ if let Some(paused) = management.blocked.why_paused(owner) => paused.reason(),
@@ -53,11 +53,11 @@ pub async fn summary(management: &Management, caller: &Caller, selection: &Selec
     v1::Selection { max_tracks, stopped_tracks, stopped: stopped.to_owned(), ..selection.summary().await }
 }
 
-fn why_stopped(management: &Management, owner: &str, carrier: &Carrier, track: &str) -> Option<String> {
+fn why_stopped(management: &Management, owner: &str, opt_in_part: &OptInPart, track: &str) -> Option<String> {
     let blocked = &management.blocked;
-    match carrier.bars.binary_search_by(|bar| bar.track.as_str().cmp(track)) {
-        Ok(at) => Some(carrier.bars[at].why()),
-        Err(_) if carrier.is_paused => Some("paused by the operator".to_owned()),
+    match opt_in_part.restrictions.binary_search_by(|restriction| restriction.track.as_str().cmp(track)) {
+        Ok(at) => Some(opt_in_part.restrictions[at].why()),
+        Err(_) if opt_in_part.is_paused => Some("paused by the operator".to_owned()),
         Err(_) => {
             (blocked.stops(owner, track_key(track)) && !blocked.is_suspended(owner)).then(|| "blocked".to_owned())
         }
@@ -89,7 +89,7 @@ pub async fn artists(
 ) -> Result<v1::ListSelectedArtistsResponse, ApiError> {
     let (size, after) = page(asked.page_size, &asked.page_token)?;
     let mut all = BTreeMap::new();
-    for Carrier { name, artist, months: [this, next], .. } in &selection.carriers {
+    for OptInPart { name, artist, months: [this, next], .. } in &selection.opt_in_parts {
         checkpoint().await;
         if this.tracks.len() + next.tracks.len() > 0 {
             let new = || SelectedArtist { artist: artist.clone(), ..SelectedArtist::default() };
@@ -119,27 +119,28 @@ pub async fn tracks(
     let (size, after) = page(asked.page_size, &asked.page_token)?;
     let wanted = clean(&asked.artist);
     let folded = fold(&wanted);
-    let is_exact = !wanted.is_empty() && selection.carriers.iter().any(|carrier| carrier.artist == wanted);
+    let is_exact = !wanted.is_empty() && selection.opt_in_parts.iter().any(|opt_in_part| opt_in_part.artist == wanted);
     let mut tracks = Vec::new();
     let mut has_more = false;
     for (track, homes) in listing.tracks_after(after).await {
         checkpoint().await;
-        let homes = homes.map(|home| home.map(|at| &selection.carriers[at]));
-        let is_wanted = |carrier: &&Carrier| {
-            wanted.is_empty() || if is_exact { carrier.artist == wanted } else { fold(&carrier.artist) == folded }
+        let homes = homes.map(|home| home.map(|at| &selection.opt_in_parts[at]));
+        let is_wanted = |opt_in_part: &&OptInPart| {
+            wanted.is_empty()
+                || if is_exact { opt_in_part.artist == wanted } else { fold(&opt_in_part.artist) == folded }
         };
-        let Some(carrier) = homes.iter().copied().flatten().find(is_wanted) else { continue };
+        let Some(opt_in_part) = homes.iter().copied().flatten().find(is_wanted) else { continue };
         has_more = tracks.len() == size;
         if has_more {
             break;
         }
         tracks.push(SelectedTrack {
             track_id: track.to_string(),
-            artist: carrier.artist.clone(),
+            artist: opt_in_part.artist.clone(),
             this_month: homes[THIS_MONTH].is_some(),
             next_month: homes[NEXT_MONTH].is_some(),
-            campaign: carrier.name.clone(),
-            stopped: why_stopped(management, &selection.owner, carrier, track).unwrap_or_default(),
+            campaign: opt_in_part.name.clone(),
+            stopped: why_stopped(management, &selection.owner, opt_in_part, track).unwrap_or_default(),
             ..SelectedTrack::default()
         });
     }

@@ -1,6 +1,6 @@
 //! Keeps large selections while callers page through them.
 //!
-//! A page needs the whole selection, because its tracks are sorted across all carriers. Reading it again for each page
+//! A page needs the whole selection, because its tracks are sorted across all opt-in parts. Reading it again for each page
 //! would make a list of a million tracks take a hundred times as long as one of 100,000.
 
 use std::{
@@ -25,7 +25,7 @@ const KEPT_MAX: usize = 2;
 /// A page is at most this old.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// A track with the position of its carrier in each month.
+/// A track with the position of its opt-in part in each month.
 type Home = (String, [Option<usize>; 2]);
 
 /// A selection whose tracks are sorted when a page first needs them.
@@ -88,13 +88,13 @@ impl Paged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::selection::Carrier;
+    use crate::selection::OptInPart;
 
     fn selection(owner: &str, tracks: u64) -> Arc<Listing> {
         let mut selection = Selection::default();
         selection.owner = owner.into();
-        selection.carriers.push(Carrier::default());
-        selection.carriers[0].months[NEXT_MONTH].tracks = (0..tracks).map(|track| track.to_string()).collect();
+        selection.opt_in_parts.push(OptInPart::default());
+        selection.opt_in_parts[0].months[NEXT_MONTH].tracks = (0..tracks).map(|track| track.to_string()).collect();
         Arc::new(Listing::new(selection))
     }
 

@@ -153,7 +153,7 @@ impl Resolver<'_> {
         let Self { management, owner, deadline, .. } = self;
         let mut padded = BTreeMap::new();
         if names.iter().any(|name| name.bytes().all(|byte| byte.is_ascii_digit())) {
-            let selection = management.carriers.selection(owner, management.agreed_ms(), *deadline).await?;
+            let selection = management.opt_in_parts.selection(owner, management.agreed_ms(), *deadline).await?;
             for id in selection.homes(|id| id.starts_with('0')).await.into_keys() {
                 checkpoint().await;
                 padded.insert(id.trim_start_matches('0').to_owned(), id.to_owned());
@@ -187,7 +187,7 @@ impl Resolver<'_> {
             let known = lookup.track(&id).filter(|known| register::is_visible(&self.caller.owners, known.borrowed()));
             let artist = known.map(|known| &known.artist).filter(|artist| !artist.is_empty()).unwrap_or(&given);
             let why = match lookup.forbids(self.allowed, self.owner, &id) {
-                Some(bar) => bar.why(),
+                Some(restriction) => restriction.why(),
                 None if artist.is_empty() || is_text(artist, NAME_BYTES_MAX) => {
                     let named = change.tracks.entry(id).or_default();
                     if named.is_empty() {
@@ -231,9 +231,11 @@ impl Resolver<'_> {
         let removes = change.action == SelectionAction::Remove;
         search.read(&management.register, owner, (!removes).then_some(true), *deadline).await?;
         if removes {
-            for carrier in management.carriers.selection(owner, management.agreed_ms(), *deadline).await?.carriers {
+            for opt_in_part in
+                management.opt_in_parts.selection(owner, management.agreed_ms(), *deadline).await?.opt_in_parts
+            {
                 checkpoint().await;
-                search.note(&carrier.artist, None);
+                search.note(&opt_in_part.artist, None);
             }
         }
         let chosen = search.choose().map_err(|why| ApiError::invalid("artists", why))?;

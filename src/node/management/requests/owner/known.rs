@@ -42,7 +42,7 @@ pub(super) async fn warnings(management: &Management, owners: &[v1::Owner], can_
     let mut new: Vec<&str> = owners.iter().map(|owner| &*owner.name).collect();
     new.retain(|name| !record(management, name).is_set_up());
     let known = if new.is_empty() { BTreeSet::new() } else { management.owner_names(true).await };
-    let patience = Instant::now() + OPTIONAL_WAIT;
+    let optional_deadline = Instant::now() + OPTIONAL_WAIT;
     for name in new.into_iter().take(COMPARED_MAX) {
         let mut similar = Vec::new();
         for other in known.iter().filter(|other| owners.iter().all(|owner| owner.name != **other)) {
@@ -58,7 +58,7 @@ pub(super) async fn warnings(management: &Management, owners: &[v1::Owner], can_
                 similar.join(" and ")
             ));
         }
-        let tracks = || management.register.tracks_of(name, None, 1, patience);
+        let tracks = || management.register.tracks_of(name, None, 1, optional_deadline);
         if management.register.may_have_register() && tracks().await.is_ok_and(|tracks| tracks.is_empty()) {
             warnings
                 .push(format!("the track register gives no track to {name:?}. Spell the name as the register does"));

@@ -52,8 +52,8 @@ pub async fn list(
     let defaults = record(management, DEFAULTS);
     let mut response = v1::ListOwnersResponse { defaults: Some(super::defaults(management)), ..Default::default() };
     if request.all_known {
-        let patience = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
-        let balances = Box::pin(management.balances(&page, patience)).await.unwrap_or_default();
+        let optional_deadline = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+        let balances = Box::pin(management.balances(&page, optional_deadline)).await.unwrap_or_default();
         response.balances_micros = page.iter().map(|record| record.name.clone()).zip(balances).collect();
     }
     let mut counts = Vec::new();
@@ -116,8 +116,8 @@ async fn candidates(
         let mut names: BTreeSet<String> = management.owner_names(request.all_known).await;
         if request.all_known {
             // If a shard does not answer, the reply lacks the balances too.
-            let patience = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
-            let adjusted = Box::pin(management.accounts.adjusted_owners(patience)).await.unwrap_or_default();
+            let optional_deadline = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+            let adjusted = Box::pin(management.accounts.adjusted_owners(optional_deadline)).await.unwrap_or_default();
             names.extend(adjusted.iter().map(|name| owners::normal(name).into_owned()));
         }
         for name in names.into_iter().filter(|name| **name > *after) {

@@ -141,9 +141,9 @@ pub(super) async fn review(
 
 /// Says how many tracks of a campaign these terms would bar.
 fn barred_tracks(allowed: Allowed, spec: &Spec, lookup: &Lookup) -> Option<FieldViolation> {
-    let mut bars = spec.tracks.iter().filter_map(|id| allowed.forbids(&spec.owner, id, lookup.track(id)));
-    let first = bars.next()?;
-    let count = 1 + bars.count();
+    let mut restrictions = spec.tracks.iter().filter_map(|id| allowed.forbids(&spec.owner, id, lookup.track(id)));
+    let first = restrictions.next()?;
+    let count = 1 + restrictions.count();
     let barred = format!("{count} of {}, such as {:?} ({})", spec.tracks.len(), first.track, first.why());
     Some(FieldViolation::new(
         "spec.track_ids",

@@ -1,11 +1,11 @@
 use andante_api::v1::{self, OutcomeStatus};
 use andante_client::event;
-use andante_server::handlers::Witness as _;
+use andante_server::handlers::CallObserver as _;
 
-use super::{super::record::NodeWitness, *};
+use super::{super::record::NodeObserver, *};
 
 /// Makes the request with this number, as a ranker with this habit does.
-fn ask(witness: &NodeWitness, habit: &str, number: u8) {
+fn ask(observer: &NodeObserver, habit: &str, number: u8) {
     let listener = if habit == "one listener" { 0 } else { number % 20 };
     let request = v1::BuildSlateRequest { listener_id: listener.to_string(), slate_length: 1, ..Default::default() };
     let history = match habit {
@@ -15,26 +15,26 @@ fn ask(witness: &NodeWitness, habit: &str, number: u8) {
         "keeps one listener's history" => Some(if listener == 0 { usize::from(number / 20) } else { 0 }),
         _ => None,
     };
-    witness.asked(&request, history);
+    observer.asked(&request, history);
     if habit == "concurrent histories" {
-        witness.asked(&request, history);
+        observer.asked(&request, history);
     }
     let hold_out = habit == "hold-outs" && number >= 150;
     let placement = v1::Placement { token: vec![number], hold_out, ..Default::default() };
-    witness.placed(&request.listener_id, &mut [placement].iter());
+    observer.placed(&request.listener_id, &mut [placement].iter());
     if habit == "refused_requests" && number.is_multiple_of(8) || habit == "a few refusals" && number < 20 {
-        witness.refused(format!("`market` is {number}"));
+        observer.refused(format!("`market` is {number}"));
     }
 }
 
 /// Reports the placement with this number. The first report that is a last one or a full play decides its status.
-fn report(witness: &NodeWitness, habit: &str, number: u8) {
+fn report(observer: &NodeObserver, habit: &str, number: u8) {
     let full = event::played(&[number], Duration::from_secs(187));
     let short = event::played(&[number], Duration::from_millis(187));
     let events = match (habit, number) {
         ("no_flush", 199) | ("hold-outs", 150..) | ("two late replies", 7..9) | ("three lost plays", 7..10) => vec![],
         ("omits every fourth", _) if number % 4 == 3 => vec![],
-        ("replies lost in crashes", 7..10) => return witness.record.lock().crash(witness.node),
+        ("replies lost in crashes", 7..10) => return observer.record.lock().crash(observer.node),
         ("no_last_report", 5) => vec![v1::OutcomeEvent { last: false, ..full }],
         ("not_used_before_play", 5) => vec![event::not_used(&[number]), full],
         ("plays_not_billed", 5) => vec![short, full],
@@ -50,23 +50,23 @@ fn report(witness: &NodeWitness, habit: &str, number: u8) {
     for event in events {
         for _ in 0..if habit == "no_retry" { 1 } else { 2 } {
             let result = v1::OutcomeResult { status: status.into(), ..Default::default() };
-            witness.reported(std::slice::from_ref(&event), &mut [result]);
+            observer.reported(std::slice::from_ref(&event), &mut [result]);
         }
     }
 }
 
 /// The verdict on a ranker with this habit, which gets 200 placements for 20 listeners.
 fn verdict(habit: &str) -> Verdict {
-    let mut witness = NodeWitness { node: 0, record: Default::default() };
+    let mut observer = NodeObserver { node: 0, record: Default::default() };
     for number in 0..200_u8 {
-        witness.node = if habit == "one_address" { 0 } else { usize::from(number % 2) };
-        ask(&witness, habit, number);
-        report(&witness, habit, number);
+        observer.node = if habit == "one_address" { 0 } else { usize::from(number % 2) };
+        ask(&observer, habit, number);
+        report(&observer, habit, number);
         if matches!(habit, "a new history in each run" | "concurrent histories") && number % 20 == 19 {
-            witness.record.lock().end_run(Duration::ZERO, true);
+            observer.record.lock().end_run(Duration::ZERO, true);
         }
     }
-    let mut record = witness.record.lock();
+    let mut record = observer.record.lock();
     record.node_crashes.add(habit != "no_fault_met");
     record.end_run(Duration::ZERO, habit != "command_failed");
     Verdict::of(&record)

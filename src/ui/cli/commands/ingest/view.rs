@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, convert::Infallible, path::PathBuf, time::Duration};
 
-use andante_ingest::{Counts, FileCounts, Monitor, Notice, Tally};
+use andante_ingest::{FileCounts, Monitor, Notice, RunCounts, Tally};
 use andante_ui_shared::{
     look::{self, bar, counted, first_of, in_line, mb, money},
     output::Output,
@@ -54,7 +54,7 @@ impl View {
             self.bar.suspend(|| self.output.note("Finishing the rows that were read. A second signal stops at once."));
         };
         let show = async {
-            let mut shown = Counts::default();
+            let mut shown = RunCounts::default();
             loop {
                 let line_every = if has_end { LINE_EVERY } else { SERVICE_LINE_EVERY };
                 sleep(if self.bar.is_hidden() { line_every } else { BAR_EVERY }).await;
@@ -75,7 +75,12 @@ impl View {
     }
 
     /// Prints the result. A run that has failed before its first row has none.
-    pub(super) fn finish(&self, counts: &Counts, files: Option<FileCounts>, has_succeeded: bool) -> anyhow::Result<()> {
+    pub(super) fn finish(
+        &self,
+        counts: &RunCounts,
+        files: Option<FileCounts>,
+        has_succeeded: bool,
+    ) -> anyhow::Result<()> {
         self.bar.finish_and_clear();
         if !has_succeeded && counts.rows() == 0 {
             return Ok(());
@@ -87,7 +92,7 @@ impl View {
         })
     }
 
-    fn figures(&self, event: &str, counts: &Counts) -> Value {
+    fn figures(&self, event: &str, counts: &RunCounts) -> Value {
         let results: Map<String, Value> =
             Tally::ALL.iter().map(|(tally, name, _)| ((*name).to_owned(), counts.of(*tally).into())).collect();
         json!({
@@ -103,7 +108,7 @@ impl View {
         })
     }
 
-    fn summary(&self, counts: &Counts) -> String {
+    fn summary(&self, counts: &RunCounts) -> String {
         let mut table = look::table(["result", "rows", "meaning"]);
         for (tally, name, meaning) in Tally::ALL.iter().filter(|(tally, ..)| counts.of(*tally) > 0) {
             table.add_row([(*name).to_owned(), counts.of(*tally).to_string(), (*meaning).to_owned()]);
@@ -126,7 +131,7 @@ impl View {
     }
 }
 
-fn other_words(counts: &Counts) -> String {
+fn other_words(counts: &RunCounts) -> String {
     let mut words = Vec::from_iter(&counts.other_words.0);
     words.sort_by_key(|(_, rows)| Reverse(**rows));
     let words: Vec<String> =
@@ -150,7 +155,7 @@ fn of_files(FileCounts { read, known, unfinished, rejected, temporary, other_nam
     if all == known { String::new() } else { format!("\nFound {}: {}.", counted(all, "file"), parts.join(", ")) }
 }
 
-fn progress(counts: &Counts, backlog_bytes: u64) -> String {
+fn progress(counts: &RunCounts, backlog_bytes: u64) -> String {
     let billed = counts.of(Tally::Billed);
     let skipped = counts.of(Tally::NoToken) + counts.of(Tally::Ignored);
     let left = if backlog_bytes > 0 { format!(", {} MB to read", mb(backlog_bytes)) } else { String::new() };

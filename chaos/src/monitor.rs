@@ -44,7 +44,7 @@ pub type Verdict = Result<(), (&'static str, String)>;
 type Judge = Box<dyn Fn(Event<'_>) -> Verdict + Send + Sync>;
 
 /// Observes a run on behalf of all oracles.
-pub struct Witness {
+pub struct Monitor {
     /// The hash of everything.
     pub trace: Arc<Trace>,
     /// Situations that came up.
@@ -64,8 +64,8 @@ pub struct Witness {
     pub latest_start_ms: AtomicU64,
 }
 
-impl Witness {
-    /// A witness that shows every event to `judge`.
+impl Monitor {
+    /// A monitor that shows every event to `judge`.
     pub fn new(
         markers: Arc<Markers>,
         ledger: Arc<Mutex<Ledger>>,
@@ -175,54 +175,54 @@ impl Witness {
 }
 
 /// Sees what one node applies and stores.
-pub struct NodeWitness {
+pub struct NodeMonitor {
     /// Position of the node.
     pub node: usize,
     /// Receives the observations.
-    pub witness: Arc<Witness>,
+    pub monitor: Arc<Monitor>,
 }
 
-impl std::fmt::Debug for NodeWitness {
+impl std::fmt::Debug for NodeMonitor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NodeWitness").field("node", &self.node).finish_non_exhaustive()
     }
 }
 
-impl NodeWitness {
+impl NodeMonitor {
     /// A process with a copy of the node's disks has ended, runs, or writes.
     pub fn copied(&self, what: Copied) {
-        self.witness.node_event(self.node, &NodeEvent::Copied(what), true_elapsed().as_millis() as u64);
+        self.monitor.node_event(self.node, &NodeEvent::Copied(what), true_elapsed().as_millis() as u64);
     }
 
     fn stored(&self, group: GroupId, write: Write<'_>) {
         let at = true_elapsed();
         let stored = Stored { node: self.node, group, write };
-        self.witness.observe(at.as_millis() as u64, Event::Stored(&stored));
+        self.monitor.observe(at.as_millis() as u64, Event::Stored(&stored));
     }
 }
 
-impl BookObserver for NodeWitness {
+impl BookObserver for NodeMonitor {
     fn applied(&self, shard: ShardId, index: u64, command: &proto::Command, reply: &proto::Reply, book: &Book) {
         let at = true_elapsed();
         let digest = index.is_multiple_of(DIGEST_EVERY).then(|| book.digest());
         let state = digest.unwrap_or_default().to_le_bytes();
         let bytes = [&command.encode_to_vec()[..], &reply.encode_to_vec(), &state].concat();
-        self.witness.trace.add("applied", &format!("{}/{shard}/{index}", self.node), at.as_micros() as u64, &bytes);
+        self.monitor.trace.add("applied", &format!("{}/{shard}/{index}", self.node), at.as_micros() as u64, &bytes);
         let at_ms = at.as_millis() as u64;
         let is_first = {
-            let mut applied = self.witness.applied.lock();
+            let mut applied = self.monitor.applied.lock();
             let last = applied.entry(shard).or_default();
             let is_first = index > *last;
             *last = index.max(*last);
             is_first
         };
         let applied = Applied { node: self.node, shard, index, is_first, command, reply, book, digest, at_ms };
-        self.witness.observe(at_ms, Event::Applied(&applied));
+        self.monitor.observe(at_ms, Event::Applied(&applied));
     }
 
     fn restored(&self, shard: ShardId, book: &Book) {
         let at_ms = true_elapsed().as_millis() as u64;
-        self.witness.observe(at_ms, Event::Restored(self.node, shard, book));
+        self.monitor.observe(at_ms, Event::Restored(self.node, shard, book));
     }
 }
 
@@ -255,30 +255,30 @@ fn state_bytes(op: &StateOp) -> Vec<u8> {
     }
 }
 
-impl DiskObserver for NodeWitness {
+impl DiskObserver for NodeMonitor {
     fn log(&self, group: GroupId, op: &LogOp) {
         let at_micros = true_elapsed().as_micros() as u64;
-        self.witness.trace.add("log", &format!("{}/{group}", self.node), at_micros, &log_bytes(op));
+        self.monitor.trace.add("log", &format!("{}/{group}", self.node), at_micros, &log_bytes(op));
         let LogOp::Append(entries) = op else { return self.stored(group, Write::Log(op)) };
         match entries.iter().map(appended).collect::<io::Result<Vec<_>>>() {
             Ok(entries) => self.stored(group, Write::Entries(&entries)),
             Err(error) => {
                 let what = format!("{group}: node-{} stored entries that can't be decoded: {error}", self.node + 1);
-                self.witness.broken("raft", what, at_micros / 1_000);
+                self.monitor.broken("raft", what, at_micros / 1_000);
             }
         }
     }
 
     fn state(&self, group: GroupId, op: &StateOp) {
         let at_micros = true_elapsed().as_micros() as u64;
-        self.witness.trace.add("state", &format!("{}/{group}", self.node), at_micros, &state_bytes(op));
+        self.monitor.trace.add("state", &format!("{}/{group}", self.node), at_micros, &state_bytes(op));
         self.stored(group, Write::State(op));
     }
 
     fn snapshot(&self, group: GroupId, published: Option<&SnapshotInfo>) {
         let at_micros = true_elapsed().as_micros() as u64;
         let meta = published.map(|info| info.meta.to_vec()).unwrap_or_default();
-        self.witness.trace.add("snapshot", &format!("{}/{group}", self.node), at_micros, &meta);
+        self.monitor.trace.add("snapshot", &format!("{}/{group}", self.node), at_micros, &meta);
         self.stored(group, Write::Snapshot(published));
     }
 }

@@ -1,9 +1,9 @@
-//! Lets a tool in the node's process see what rankers ask and report. `andante node` has no witness.
+//! Lets a tool in the node's process see what rankers ask and report. `andante node` has no observer.
 
 use andante_api::v1::{BuildSlateRequest, OutcomeEvent, OutcomeResult, Placement};
 
 /// Sees the calls of one node before they are answered.
-pub trait Witness: Send + Sync {
+pub trait CallObserver: Send + Sync {
     /// A valid request for scores or a slate, before it is scored. It lacks its candidates. `history` is the number of the
     /// promotions in its history, if it has one.
     fn asked(&self, request: &BuildSlateRequest, history: Option<usize>);
@@ -14,6 +14,6 @@ pub trait Witness: Send + Sync {
     /// The placements of one reply, including its hold-outs.
     fn placed(&self, listener: &str, placements: &mut dyn Iterator<Item = &Placement>);
 
-    /// Events with their results. The witness may replace a result by `UNKNOWN`, as a failover would.
+    /// Events with their results. The observer may replace a result by `UNKNOWN`, as a failover would.
     fn reported(&self, events: &[OutcomeEvent], results: &mut [OutcomeResult]);
 }

@@ -1,6 +1,6 @@
 //! Enforces the track register and the term `own_tracks_only` in the campaigns of the shards that this node leads.
 //!
-//! Nothing tells the [`Enforcer`] what to do, so no crash and no race can lose an order. It compares a campaign's bars with
+//! Nothing tells the [`Enforcer`] what to do, so no crash and no race can lose an order. It compares a campaign's restrictions with
 //! the register and the terms whenever one of the three may have changed, and when the node begins to lead. It notes a
 //! change before it reads, so a later change always leads to another comparison.
 
@@ -19,7 +19,7 @@ use andante_base::{
 };
 use andante_campaign::{
     book::CampaignState,
-    proto::{Bar, CampaignBars, SetBars, Spec, State, command::Kind},
+    proto::{CampaignRestrictions, Restriction, SetRestrictions, Spec, State, command::Kind},
     token::track_key,
 };
 use andante_cluster::{ShardId, directory::Directory};
@@ -39,7 +39,7 @@ use super::{
 const PAUSE: Duration = Duration::from_millis(500);
 /// The longest wait for a shard.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The tracks that are looked up together. Their bars fit into one command.
+/// The tracks that are looked up together. Their restrictions fit into one command.
 const BATCH_TRACKS: usize = 4_000;
 
 /// The owners whose campaigns the register restricts.
@@ -169,7 +169,7 @@ impl Enforcer {
             self.restricted = Restricted::of(&directory, &self.accounts);
         }
         let mut gained = Vec::new();
-        let mut has_bars = false;
+        let mut has_restrictions = false;
         let mut has_tracks = false;
         for (shard, roles) in topology.shards.iter().zip(self.roles.values_mut()) {
             let role = roles.borrow_and_update();
@@ -185,12 +185,12 @@ impl Enforcer {
             let is_gained = self.led.insert(shard.id) || is_new;
             gained.extend(is_gained.then_some(shard.id));
             self.stops.note(shard.id, is_gained, changed.iter().copied());
-            has_bars |= book.campaigns_with_bars().next().is_some();
+            has_restrictions |= book.campaigns_with_restrictions().next().is_some();
             has_tracks |= book.registered_tracks() > 0;
             self.pending.extend(changed);
         }
         let is_unannounced = has_tracks && !self.register.may_have_register();
-        let is_idle = self.restricted.is_empty() && !has_bars && !is_unannounced;
+        let is_idle = self.restricted.is_empty() && !has_restrictions && !is_unannounced;
         if is_idle || self.led.is_empty() {
             // Without stamps, the next round compares all restricted campaigns.
             (self.pending, self.stamps) = Default::default();
@@ -238,7 +238,7 @@ impl Enforcer {
         (version, self.register.may_have_register())
     }
 
-    /// Whether this node's copy of the terms was behind, or lacks a shard. Bars are still set by an earlier copy while the
+    /// Whether this node's copy of the terms was behind, or lacks a shard. Restrictions are still set by an earlier copy while the
     /// directory or a shard does not answer.
     async fn has_old_terms(&self) -> bool {
         let host = &self.register.topology.host;
@@ -267,8 +267,8 @@ impl Enforcer {
             register.read_register(query, deadline).await.ok()
         };
         let is_current = |shard: &ShardId| {
-            let heard = topology.stamps(*shard).filter(|_| !topology.host.has_replica(*shard));
-            heard.is_some_and(|heard| stamps.get(shard) == Some(&heard.rights))
+            let received = topology.stamps(*shard).filter(|_| !topology.host.has_replica(*shard));
+            received.is_some_and(|received| stamps.get(shard) == Some(&received.rights))
         };
         let shards = Vec::from_iter(self.roles.keys().copied().filter(|shard| !is_current(shard)));
         let parts = join_all(shards.iter().copied().map(ask).collect::<Vec<_>>()).await;
@@ -297,26 +297,26 @@ impl Enforcer {
         is_complete
     }
 
-    /// Notes the carriers that have one of these tracks in their next month, which the catalog does not list yet.
+    /// Notes the opt-in parts that have one of these tracks in their next month, which the catalog does not list yet.
     async fn note_coming_tracks(&mut self, changed: &BTreeSet<u64>) {
         let shards = self.led.iter().filter_map(|shard| self.register.topology.shards.get(*shard));
         let shards = shards.filter(|_| !changed.is_empty());
-        let waiting: Vec<u64> = shards.flat_map(|shard| Vec::from_iter(shard.book().waiting_carriers())).collect();
+        let waiting: Vec<u64> = shards.flat_map(|shard| Vec::from_iter(shard.book().waiting_opt_in_parts())).collect();
         for key in waiting {
             checkpoint().await;
-            let Some(carrier) = self.to_compare(key) else { continue };
-            if carrier.spec.present_and_coming_tracks().any(|track| changed.contains(&track_key(track))) {
+            let Some(opt_in_part) = self.to_compare(key) else { continue };
+            if opt_in_part.spec.present_and_coming_tracks().any(|track| changed.contains(&track_key(track))) {
                 self.pending.insert(key);
             }
         }
     }
 
-    /// Notes the campaigns of these shards that have bars, and those whose restriction differs from that `before`.
+    /// Notes the campaigns of these shards that have restrictions, and those whose restriction differs from that `before`.
     async fn note_campaigns(&mut self, shards: &[ShardId], before: &Restricted) {
         let topology = &self.register.topology;
         let shards: Vec<&Shard> = shards.iter().filter_map(|shard| Some(&**topology.shards.get(*shard)?)).collect();
         for shard in &shards {
-            self.pending.extend(shard.book().campaigns_with_bars());
+            self.pending.extend(shard.book().campaigns_with_restrictions());
         }
         if self.restricted.is_empty() {
             return;
@@ -333,7 +333,7 @@ impl Enforcer {
         }
     }
 
-    /// The campaign with this key, if this node leads it, it can still deliver, and it has or may need a bar.
+    /// The campaign with this key, if this node leads it, it can still deliver, and it has or may need a restriction.
     fn to_compare(&self, key: u64) -> Option<Arc<CampaignState>> {
         let topology = &self.register.topology;
         let shard = topology.shards.get(topology.host.shard_of(key)).filter(|shard| self.led.contains(&shard.id))?;
@@ -342,43 +342,46 @@ impl Enforcer {
         // Shard time comes from a trusted clock, and it passes the end of a flight when the last allowance closes.
         let is_open = matches!(campaign.state, State::Active | State::Paused)
             && (campaign.spec.end_ms > shard.book().shard_time_ms() || campaign.spec.next_month().is_some());
-        (is_open && (self.restricted.has(&campaign.spec) || !campaign.bars.is_empty())).then_some(campaign)
+        (is_open && (self.restricted.has(&campaign.spec) || !campaign.restrictions.is_empty())).then_some(campaign)
     }
 
-    /// Corrects the bars of some campaigns. A campaign stays pending if a shard that it needs does not answer.
+    /// Corrects the restrictions of some campaigns. A campaign stays pending if a shard that it needs does not answer.
     async fn compare(&mut self, batch: &[Arc<CampaignState>]) {
         let restricted = batch.iter().filter(|campaign| self.restricted.has(&campaign.spec));
         let ids: Vec<&str> =
             restricted.flat_map(|campaign| campaign.spec.present_and_coming_tracks()).map(String::as_str).collect();
         let lookup = self.look_up(&ids).await;
-        let mut commands: BTreeMap<ShardId, Vec<CampaignBars>> = BTreeMap::new();
+        let mut commands: BTreeMap<ShardId, Vec<CampaignRestrictions>> = BTreeMap::new();
         for campaign in batch {
             checkpoint().await;
             let CampaignState { key, incarnation, revision, ref spec, .. } = **campaign;
             let allowed = self.restricted.allowed(spec);
-            let bar = |track: &String| {
-                let known = campaign.bar_of(track);
+            let restriction = |track: &String| {
+                let known = campaign.restriction_of(track);
                 if allowed != Allowed::Any && self.silent.contains(&self.register.shard_of_track(track)) {
                     self.pending.insert(key);
                     return known.cloned();
                 }
-                let bar = allowed.forbids(&spec.owner, track, lookup.track(track))?;
-                Some(Bar { since_ms: known.map_or(0, |known| known.since_ms), ..bar })
+                let restriction = allowed.forbids(&spec.owner, track, lookup.track(track))?;
+                Some(Restriction { since_ms: known.map_or(0, |known| known.since_ms), ..restriction })
             };
-            let mut bars: Vec<Bar> = spec.present_and_coming_tracks().filter_map(bar).collect();
-            bars.sort_by(|one, other| one.track.cmp(&other.track));
-            if *bars != *campaign.bars {
-                let asked = CampaignBars { campaign: key, incarnation, revision, bars };
+            let mut restrictions: Vec<Restriction> = spec.present_and_coming_tracks().filter_map(restriction).collect();
+            restrictions.sort_by(|one, other| one.track.cmp(&other.track));
+            if *restrictions != *campaign.restrictions {
+                let asked = CampaignRestrictions { campaign: key, incarnation, revision, restrictions };
                 commands.entry(self.register.topology.host.shard_of(key)).or_default().push(asked);
             }
         }
-        // A campaign whose revision has changed meanwhile is noted as changed, and so is one whose bars change.
+        // A campaign whose revision has changed meanwhile is noted as changed, and so is one whose restrictions change.
         let writer = &self.register;
         let deadline = Instant::now() + WAIT_MAX;
-        let write = |(shard, campaigns): (ShardId, Vec<CampaignBars>)| async move {
+        let write = |(shard, campaigns): (ShardId, Vec<CampaignRestrictions>)| async move {
             let keys: Vec<u64> = campaigns.iter().map(|asked| asked.campaign).collect();
-            let command =
-                Kind::SetBars(SetBars { campaigns, now_ms: writer.topology.clock.now_ms(), carriers: Vec::new() });
+            let command = Kind::SetRestrictions(SetRestrictions {
+                campaigns,
+                now_ms: writer.topology.clock.now_ms(),
+                opt_in_parts: Vec::new(),
+            });
             writer.shards.write(shard, command, "", deadline).await.map_err(|_| (shard, keys))
         };
         let written = join_all(commands.into_iter().map(write).collect::<Vec<_>>()).await;

@@ -8,10 +8,10 @@ use std::mem;
 use crate::{
     book::{
         Book, Effect, Reported,
-        heard::groups::{FrequencyLimit, Heard, Play},
+        cap_plays::groups::{CapPlays, FrequencyLimit, Play},
         limits::CLOSINGS_PER_COMMAND_MAX,
     },
-    proto::{HeardGroup, Outcome},
+    proto::{CapPlayGroup, Outcome},
 };
 
 /// Rewriting a page of this many plays costs about as much as closing an allowance.
@@ -27,12 +27,12 @@ pub(super) struct Recording {
 }
 
 impl Book {
-    /// Handles the first outcome of a token whose campaign has a frequency cap. `heard_ms` is the time of the play, or
+    /// Handles the first outcome of a token whose campaign has a frequency cap. `played_ms` is the time of the play, or
     /// `None` if the token was released.
-    pub(super) fn count_for_cap(&mut self, at: u32, outcome: &Outcome, heard_ms: Option<u64>, recording: Recording) {
-        let play = heard_ms.map(|heard_ms| Play { listener: outcome.listener, heard_ms });
-        let heard = play.map(|play| self.record_play(at, play, recording));
-        self.report_to_cap(outcome, heard);
+    pub(super) fn count_for_cap(&mut self, at: u32, outcome: &Outcome, played_ms: Option<u64>, recording: Recording) {
+        let play = played_ms.map(|played_ms| Play { listener: outcome.listener, played_ms });
+        let cap_plays = play.map(|play| self.record_play(at, play, recording));
+        self.report_to_cap(outcome, cap_plays);
     }
 
     /// Tells the cells that a token was not used, after its allowance has closed. They may still count it, even if the book
@@ -45,20 +45,20 @@ impl Book {
         }
     }
 
-    fn report_to_cap(&mut self, outcome: &Outcome, heard: Option<u16>) {
+    fn report_to_cap(&mut self, outcome: &Outcome, cap_plays: Option<u16>) {
         let Outcome { campaign: key, incarnation, number, sequence, listener, .. } = *outcome;
-        self.effects.reported.push(Reported { key, incarnation, number, sequence, listener, heard });
+        self.effects.reported.push(Reported { key, incarnation, number, sequence, listener, cap_plays });
     }
 
     /// Records a play and returns the page of its listener.
     fn record_play(&mut self, at: u32, play: Play, recording: Recording) -> u16 {
         let before = self.state(at).forgets_listeners_ms();
-        if let Some(bits) = self.state(at).heard.bits_to_grow(recording.pages_plays) {
+        if let Some(bits) = self.state(at).cap_plays.bits_to_grow(recording.pages_plays) {
             self.set_page_bits(at, bits);
         }
         let state = self.state_mut(at);
         let limit = FrequencyLimit::from(&*state.spec);
-        let page = state.heard.add(play, limit, recording.overflows);
+        let page = state.cap_plays.add(play, limit, recording.overflows);
         let key = state.key;
         let after = state.forgets_listeners_ms();
         if before != after {
@@ -67,19 +67,19 @@ impl Book {
                 self.listener_expiries.remove(&(at_ms, key));
             }
         }
-        self.mark_heard(at, page);
+        self.mark_cap_plays(at, page);
         page
     }
 
     /// Splits or merges the pages of a campaign. The caller updates the index by time.
     fn set_page_bits(&mut self, at: u32, bits: u8) {
         let state = self.state_mut(at);
-        let heard = state.heard.with_page_bits(bits);
-        let pages: Vec<u16> = heard.pages().map(|(page, _)| page).collect();
+        let cap_plays = state.cap_plays.with_page_bits(bits);
+        let pages: Vec<u16> = cap_plays.pages().map(|(page, _)| page).collect();
         let key = state.key;
-        let old = mem::replace(&mut state.heard, heard);
-        self.changes.remove_heard(key, &old);
-        pages.into_iter().for_each(|page| self.mark_heard(at, page));
+        let old = mem::replace(&mut state.cap_plays, cap_plays);
+        self.changes.remove_cap_plays(key, &old);
+        pages.into_iter().for_each(|page| self.mark_cap_plays(at, page));
     }
 
     /// Removes the recorded plays that have left their frequency windows. A campaign whose plays are not in pages keeps
@@ -95,13 +95,13 @@ impl Book {
             let at = self.by_key[&key];
             let state = self.state_mut(at);
             let incarnation = state.incarnation;
-            if let Some(from_ms) = state.heard.kept_from_ms(state.spec.frequency_window_ms, now_ms) {
+            if let Some(from_ms) = state.cap_plays.kept_from_ms(state.spec.frequency_window_ms, now_ms) {
                 let plays_max = (CLOSINGS_PER_COMMAND_MAX - work) * PLAYS_PER_CLOSING;
                 work += self.forget_plays(at, from_ms, plays_max).div_ceil(PLAYS_PER_CLOSING);
             } else {
-                let heard = mem::take(&mut state.heard);
-                work += heard.pages().count();
-                self.changes.remove_heard(key, &heard);
+                let cap_plays = mem::take(&mut state.cap_plays);
+                work += cap_plays.pages().count();
+                self.changes.remove_cap_plays(key, &cap_plays);
                 self.queue_for_packing(at);
             }
             self.effects.events.push(Effect::ListenersForgotten { key, incarnation });
@@ -112,15 +112,15 @@ impl Book {
     fn forget_plays(&mut self, at: u32, from_ms: u64, plays_max: usize) -> usize {
         let state = self.state_mut(at);
         let key = state.key;
-        let (pages, visited) = state.heard.forget_before(from_ms, plays_max);
+        let (pages, visited) = state.cap_plays.forget_before(from_ms, plays_max);
         for page in pages {
-            if self.state(at).heard.page(page).is_some() {
-                self.mark_heard(at, page);
+            if self.state(at).cap_plays.page(page).is_some() {
+                self.mark_cap_plays(at, page);
             } else {
-                self.changes.remove_heard_page(key, page);
+                self.changes.remove_cap_play_page(key, page);
             }
         }
-        if let Some(bits) = self.state(at).heard.bits_to_shrink() {
+        if let Some(bits) = self.state(at).cap_plays.bits_to_shrink() {
             self.set_page_bits(at, bits);
         }
         self.listener_expiries.extend(self.state(at).forgets_listeners_ms().map(|at_ms| (at_ms, key)));
@@ -129,17 +129,17 @@ impl Book {
 }
 
 /// Converts the plays of a page to their record.
-pub(super) fn to_proto(plays: &[Play], page_bits: Option<u8>) -> HeardGroup {
-    let (listeners, heard_ms) = plays.iter().map(|play| (play.listener, play.heard_ms)).unzip();
-    HeardGroup { listeners, heard_ms, page_bits: page_bits.map(u32::from) }
+pub(super) fn to_proto(plays: &[Play], page_bits: Option<u8>) -> CapPlayGroup {
+    let (listeners, played_ms) = plays.iter().map(|play| (play.listener, play.played_ms)).unzip();
+    CapPlayGroup { listeners, played_ms, page_bits: page_bits.map(u32::from) }
 }
 
 /// Adds the record of a page to a campaign's plays.
-pub(super) fn load(heard: &mut Heard, page: u16, record: HeardGroup) -> Result<(), String> {
-    let HeardGroup { listeners, heard_ms, page_bits } = record;
-    if listeners.len() != heard_ms.len() {
+pub(super) fn load(cap_plays: &mut CapPlays, page: u16, record: CapPlayGroup) -> Result<(), String> {
+    let CapPlayGroup { listeners, played_ms, page_bits } = record;
+    if listeners.len() != played_ms.len() {
         return Err("listeners and times don't match".into());
     }
-    let plays = listeners.into_iter().zip(heard_ms).map(|(listener, heard_ms)| Play { listener, heard_ms });
-    heard.load_page(page, plays.collect(), page_bits)
+    let plays = listeners.into_iter().zip(played_ms).map(|(listener, played_ms)| Play { listener, played_ms });
+    cap_plays.load_page(page, plays.collect(), page_bits)
 }

@@ -9,7 +9,7 @@ use andante_base::{
 };
 use andante_cluster::{NodeId, ShardId, host::withheld_level};
 
-use super::{Difference, Seen, ailment::Ailment, count_of, differences, is_in_step, network, why_unfit};
+use super::{Difference, Seen, count_of, differences, is_in_step, network, node_finding::NodeFinding, why_unfit};
 use andante_api::v1::{NodeStatus, Remark, ReplicaStatus, ShardStatus};
 
 /// The first step of adding a node, which can then take the replicas of another one.
@@ -57,30 +57,30 @@ pub fn by(owner: &str) -> String {
 
 impl Shown<'_> {
     /// What is wrong, the worst first.
-    pub(super) fn troubles(&self) -> Vec<Remark> {
-        let mut troubles =
+    pub(super) fn findings(&self) -> Vec<Remark> {
+        let mut findings =
             Vec::from_iter(first(differences(self.seen.conditions).iter().map(|found| self.diverged(found))));
-        troubles.extend(self.awaited_upgrade());
-        troubles.extend(self.silent_nodes());
-        troubles.extend(first(
+        findings.extend(self.awaited_upgrade());
+        findings.extend(self.silent_nodes());
+        findings.extend(first(
             network::broken_links(self.seen.reports, |_| true)
                 .into_iter()
                 .map(|text| Kind::LinkBroken.remark(text, "")),
         ));
-        troubles.extend(self.unavailable());
-        troubles.extend(
+        findings.extend(self.unavailable());
+        findings.extend(
             self.nodes
                 .iter()
                 .filter(|node| !self.is_disk_slow(node.node_id))
                 .filter_map(|node| self.stuck(node.node_id)),
         );
-        troubles.extend(self.ailing());
-        troubles.extend(self.copies());
-        troubles.extend(self.missing_replicas());
-        troubles.extend(self.moving());
-        troubles.extend(self.old_catalogs());
+        findings.extend(self.node_findings());
+        findings.extend(self.copies());
+        findings.extend(self.missing_replicas());
+        findings.extend(self.moving());
+        findings.extend(self.old_catalogs());
         if !self.seen.is_current {
-            troubles.push(Kind::StatusOutdated.remark(
+            findings.push(Kind::StatusOutdated.remark(
                 "this status may be out of date, because the node that answered cannot reach the directory's leader",
                 WATCH,
             ));
@@ -88,10 +88,10 @@ impl Shown<'_> {
         if self.seen.is_restoring() {
             let text = "the campaigns are being restored from a backup. Until the restore is complete, no campaign \
                         delivers and changes are refused. If the restore command was interrupted, run it again";
-            troubles.push(Kind::Restoring.remark(text, RESTORE));
+            findings.push(Kind::Restoring.remark(text, RESTORE));
         }
-        troubles.extend(self.seen.overdue_backups.iter().cloned());
-        troubles
+        findings.extend(self.seen.overdue_backups.iter().cloned());
+        findings
     }
 
     /// Facts that an operator should know although they are not problems.
@@ -242,11 +242,11 @@ impl Shown<'_> {
 
     /// Such a node also falls behind and answers late, but its disk is the cause to name.
     fn is_disk_slow(&self, node: NodeId) -> bool {
-        [Ailment::DiskSlow, Ailment::StoreHangs].iter().any(|slow| slow.is_of(self.seen, node))
+        [NodeFinding::DiskSlow, NodeFinding::StoreHangs].iter().any(|slow| slow.is_of(self.seen, node))
     }
 
     fn has_room(&self, node: NodeId) -> bool {
-        ![Ailment::DiskFull, Ailment::DiskLow].iter().any(|full| full.is_of(self.seen, node))
+        ![NodeFinding::DiskFull, NodeFinding::DiskLow].iter().any(|full| full.is_of(self.seen, node))
     }
 
     fn diverged(&self, Difference { shard, index, majority, others }: &Difference) -> Remark {
@@ -342,22 +342,24 @@ impl Shown<'_> {
         first(stuck)
     }
 
-    fn ailing(&self) -> impl Iterator<Item = Remark> {
-        let ailments = Ailment::ALL.into_iter().flat_map(|ailment| self.nodes.iter().map(move |node| (ailment, node)));
-        ailments.filter(|(ailment, node)| ailment.is_of(self.seen, node.node_id)).filter_map(|(ailment, node)| {
+    fn node_findings(&self) -> impl Iterator<Item = Remark> {
+        let node_findings = NodeFinding::ALL
+            .into_iter()
+            .flat_map(|node_finding| self.nodes.iter().map(move |node| (node_finding, node)));
+        node_findings.filter(|(node_finding, node)| node_finding.is_of(self.seen, node.node_id)).filter_map(|(node_finding, node)| {
             let condition = self.seen.conditions.get(&node.node_id).cloned().unwrap_or_default();
-            let what = ailment.of_nodes(&self.name(node.node_id));
-            let kind = ailment.kind();
+            let what = node_finding.of_nodes(&self.name(node.node_id));
+            let kind = node_finding.kind();
             let drain = || format!("andante cluster drain {}", node.node_id);
-            Some(match ailment {
+            Some(match node_finding {
                 // Its shard has a remark.
-                Ailment::OtherData if !differences(self.seen.conditions).is_empty() => return None,
-                Ailment::OtherData => self.damaged(&format!("{what}, and no later comparison has cleared it"), node.node_id),
-                Ailment::FailingLink => {
+                NodeFinding::OtherData if !differences(self.seen.conditions).is_empty() => return None,
+                NodeFinding::OtherData => self.damaged(&format!("{what}, and no later comparison has cleared it"), node.node_id),
+                NodeFinding::FailingLink => {
                     let check = "Check its network, and whether its process or its machine freezes";
                     kind.remark(format!("{what}, so it gets no clients until the link has been up for a while. {check}"), "")
                 }
-                Ailment::Overloaded => kind.remark(
+                NodeFinding::Overloaded => kind.remark(
                     format!(
                         "{what}, so it refuses {} a second, and clients play more slates without promotion. Add CPUs or \
                          serve-only nodes",
@@ -365,12 +367,12 @@ impl Shown<'_> {
                     ),
                     "",
                 ),
-                Ailment::MemoryShort => kind.remark(
+                NodeFinding::MemoryShort => kind.remark(
                     format!("{what}, so new campaigns are refused. Give it more memory. Deleting campaigns frees no memory soon"), "",
                 ),
-                Ailment::DiskFull | Ailment::DiskLow => {
-                    let effect = match ailment {
-                        Ailment::DiskFull => {
+                NodeFinding::DiskFull | NodeFinding::DiskLow => {
+                    let effect = match node_finding {
+                        NodeFinding::DiskFull => {
                             "It gives up its leaderships if it can. The campaigns that it still leads deliver nothing, \
                              and it will stop when no space is left"
                         }
@@ -382,7 +384,7 @@ impl Shown<'_> {
                         kind.remark(format!("{what}. {effect}. Add disk space"), "")
                     }
                 }
-                Ailment::DiskSlow => {
+                NodeFinding::DiskSlow => {
                     let takes = format!("{what}: a sync takes {} ms", condition.sync_micros / 1_000);
                     if why_unfit(self.seen.reports, node.node_id).is_none() {
                         return Some(kind.remark(format!("{takes}. Writes and elections are slow until the disks are quicker"), ""));
@@ -393,18 +395,18 @@ impl Shown<'_> {
                         false => kind.remark(format!("{text} add a node and drain this one"), JOIN),
                     }
                 }
-                Ailment::Tentative => kind.remark(
+                NodeFinding::Tentative => kind.remark(
                     format!(
                         "{what}, so it does not vote. It may be a copy of a node that still runs elsewhere. If it is not, start \
                          the other nodes, or restart it with --moved"
                     ),
                     "",
                 ),
-                Ailment::StoreHangs => {
+                NodeFinding::StoreHangs => {
                     let waited_s = condition.records_wait_ms / 1_000;
                     kind.remark(format!("{what}: changes have waited {waited_s} s to be written. Restart the node"), "")
                 }
-                Ailment::ClockUntrusted => {
+                NodeFinding::ClockUntrusted => {
                     let host = node.address.rsplit_once(':').map_or(node.address.as_str(), |(host, _)| host);
                     let address = match condition.client_port {
                         0 => String::new(),

@@ -1,4 +1,4 @@
-//! A *stop* ends a carrier's spans while a suspension, a block or the lack of a limit on listener cost keeps it from
+//! A *stop* ends an opt-in part's spans while a suspension, a block or the lack of a limit on listener cost keeps it from
 //! promoting. The shard's leader decides on the stops from the directory.
 //!
 //! Scoring obeys the directory at once. A blocked track also stays out until its stop is lifted, because a label could
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::{
     book::{Book, CampaignState, Effect, limits::OPT_IN_LOG_BYTES_MAX, records::Part, request::Asked},
-    proto::{CarrierStops, Operation, State, Stops},
+    proto::{Operation, OptInPartStops, State, Stops},
 };
 
 pub(super) const NO_STOPS: &Stops = &Stops { all: false, tracks: Vec::new() };
@@ -25,19 +25,19 @@ impl Stops {
 }
 
 impl CampaignState {
-    /// The stops of a carrier. Other campaigns have none.
+    /// The stops of an opt-in part. Other campaigns have none.
     pub fn stops(&self) -> &Stops {
         self.stops.as_deref().unwrap_or(NO_STOPS)
     }
 }
 
 impl Book {
-    pub(in crate::book) fn set_stops(&mut self, asked: &CarrierStops, now_ms: u64) {
+    pub(in crate::book) fn set_stops(&mut self, asked: &OptInPartStops, now_ms: u64) {
         let is_asked = |at: &u32| {
-            let carrier = self.state(*at);
-            carrier.incarnation == asked.incarnation
-                && carrier.spec.opt_in.is_some()
-                && matches!(carrier.state, State::Active | State::Paused)
+            let opt_in_part = self.state(*at);
+            opt_in_part.incarnation == asked.incarnation
+                && opt_in_part.spec.opt_in.is_some()
+                && matches!(opt_in_part.state, State::Active | State::Paused)
         };
         let Some(at) = self.by_key.get(&asked.campaign).copied().filter(is_asked) else { return };
         let mut stops = asked.stops.clone().unwrap_or_default();

@@ -1,9 +1,9 @@
-//! Creates, changes, renews and removes *carriers*, the campaigns that carry the opt-in of an owner.
+//! Creates, changes, renews and removes *opt-in parts*, the campaigns that carry the opt-in of an owner.
 //!
-//! An owner's carriers lie in many shards. A change first raises the owner's fence in all of them, and only then reads
-//! the carriers. No write of an earlier change can follow that read, so a track never gets into two carriers.
+//! An owner's opt-in parts lie in many shards. A change first raises the owner's fence in all of them, and only then reads
+//! the opt-in parts. No write of an earlier change can follow that read, so a track never gets into two opt-in parts.
 //!
-//! A carrier lives on from month to month. If its next month differs, its flight ends when that month begins, so it
+//! An opt-in part lives on from month to month. If its next month differs, its flight ends when that month begins, so it
 //! promotes nothing until `CloseExpired` has renewed it. `log` records what it carried when, `stops` interrupts those
 //! records, and `changes` describes a change for the change log and the feed.
 
@@ -21,12 +21,12 @@ use crate::{
         safe::check_safe,
     },
     proto::{
-        Author, Caller, Create, Delete, NextMonth, NotCreated, OptInFence, OptInTargets, Refusal, Reply, SetCarriers,
+        Author, Caller, Create, Delete, NextMonth, NotCreated, OptInFence, OptInTargets, Refusal, Reply, SetOptInParts,
         Spec, State, Update,
     },
 };
 
-/// Why an ordinary command does not change a carrier.
+/// Why an ordinary command does not change an opt-in part.
 pub const NOT_ONE_BY_ONE: &str =
     "this campaign carries a part of an opt-in. Change the selection with `andante opt-in`";
 
@@ -36,12 +36,12 @@ pub fn owner_key(owner: &str) -> u64 {
 }
 
 impl Spec {
-    /// What a carrier has from the next month on, if that differs.
+    /// What an opt-in part has from the next month on, if that differs.
     pub fn next_month(&self) -> Option<&NextMonth> {
         self.opt_in.as_ref()?.next.as_ref()
     }
 
-    /// Its tracks, followed by those that a carrier gains with the next month.
+    /// Its tracks, followed by those that an opt-in part gains with the next month.
     pub fn present_and_coming_tracks(&self) -> impl Iterator<Item = &String> {
         let next = self.next_month().into_iter().flat_map(|next| &next.tracks);
         self.tracks.iter().chain(next.filter(|track| self.tracks.binary_search(track).is_err()))
@@ -52,7 +52,7 @@ impl Spec {
         OptInTargets { markets: self.markets.clone(), surfaces: self.surfaces.clone() }
     }
 
-    /// Makes the next month of a carrier its present one.
+    /// Makes the next month of an opt-in part its present one.
     pub fn renew(&mut self) {
         if let Some(next) = self.opt_in.as_mut().and_then(|opt_in| opt_in.next.take()) {
             let OptInTargets { markets, surfaces } = next.targets.unwrap_or_default();
@@ -60,16 +60,16 @@ impl Spec {
         }
     }
 
-    /// Whether these settings of a carrier, apart from the flight, are safe for `apply`.
-    fn is_carrier(&self) -> bool {
-        let is_list = |tracks: &[String]| tracks.len() <= CARRIER_TRACKS_MAX && tracks.is_sorted_by(|a, b| a < b);
-        self.opt_in.as_ref().is_some_and(|opt_in| opt_in.withdrawn.len() <= 2 * CARRIER_TRACKS_MAX)
+    /// Whether these settings of an opt-in part, apart from the flight, are safe for `apply`.
+    fn is_opt_in_part(&self) -> bool {
+        let is_list = |tracks: &[String]| tracks.len() <= OPT_IN_PART_TRACKS_MAX && tracks.is_sorted_by(|a, b| a < b);
+        self.opt_in.as_ref().is_some_and(|opt_in| opt_in.withdrawn.len() <= 2 * OPT_IN_PART_TRACKS_MAX)
             && self.counts_plays
             && is_list(&self.tracks)
             && self.next_month().is_none_or(|next| is_list(&next.tracks))
     }
 
-    /// Sets the flight of a carrier that was created at `start_ms`.
+    /// Sets the flight of an opt-in part that was created at `start_ms`.
     fn set_flight(&mut self, start_ms: u64, now_ms: u64) {
         self.end_ms = match self.next_month() {
             Some(next) => next.from_ms,
@@ -81,15 +81,15 @@ impl Spec {
 }
 
 impl CampaignState {
-    /// Its entry in the index of the carriers that are due to be renewed or deleted.
-    pub(super) fn carrier_due(&self) -> Option<(u64, u64)> {
+    /// Its entry in the index of the opt-in parts that are due to be renewed or deleted.
+    pub(super) fn opt_in_part_due(&self) -> Option<(u64, u64)> {
         if self.spec.opt_in.is_none() || !matches!(self.state, State::Active | State::Paused) {
             return None;
         }
         if let Some(next) = self.spec.next_month() {
             return Some((next.from_ms, self.key));
         }
-        // Without this carrier, its owner could opt the withdrawn tracks in again and so evade the pause.
+        // Without this opt-in part, its owner could opt the withdrawn tracks in again and so evade the pause.
         if self.state == State::Paused && self.spec.opt_in.as_ref().is_some_and(|opt_in| !opt_in.withdrawn.is_empty()) {
             return None;
         }
@@ -100,9 +100,9 @@ impl CampaignState {
 }
 
 impl Book {
-    /// The keys of the carriers that wait to be renewed or deleted.
-    pub fn waiting_carriers(&self) -> impl Iterator<Item = u64> {
-        self.carriers_due.iter().map(|(_, key)| *key)
+    /// The keys of the opt-in parts that wait to be renewed or deleted.
+    pub fn waiting_opt_in_parts(&self) -> impl Iterator<Item = u64> {
+        self.opt_in_parts_due.iter().map(|(_, key)| *key)
     }
 
     pub(super) fn fence_opt_in(&mut self, fence: &OptInFence) -> Reply {
@@ -124,29 +124,31 @@ impl Book {
         self.opt_in_fences.iter().find(|fence| fence.owner == owner).or(lowest).map_or(0, |fence| fence.stamp)
     }
 
-    pub(super) fn set_carriers(&mut self, set: &SetCarriers) -> Reply {
+    pub(super) fn set_opt_in_parts(&mut self, set: &SetOptInParts) -> Reply {
         let fence = set.fence.unwrap_or_default();
         if fence.stamp < self.opt_in_fence(fence.owner) {
             return Reply::default().overtaken();
         }
         let now_ms = self.time(set.now_ms);
-        let apply = |(position, carrier)| {
-            let Reply { refusal, detail, .. } = self.set_carrier(carrier, fence.owner, set.author.as_ref(), now_ms);
+        let apply = |(position, opt_in_part)| {
+            let Reply { refusal, detail, .. } =
+                self.set_opt_in_part(opt_in_part, fence.owner, set.author.as_ref(), now_ms);
             (refusal != Refusal::Unspecified as i32).then_some(NotCreated { position, refusal, detail })
         };
-        Reply { not_created: (0..).zip(&set.carriers).filter_map(apply).collect(), ..Reply::default() }
+        Reply { not_created: (0..).zip(&set.opt_in_parts).filter_map(apply).collect(), ..Reply::default() }
     }
 
-    fn set_carrier(&mut self, carrier: &Update, owner: u64, author: Option<&Author>, now_ms: u64) -> Reply {
-        let Some(mut spec) = carrier.spec.clone().filter(|spec| spec.is_carrier() && owner_key(&spec.owner) == owner)
+    fn set_opt_in_part(&mut self, opt_in_part: &Update, owner: u64, author: Option<&Author>, now_ms: u64) -> Reply {
+        let Some(mut spec) =
+            opt_in_part.spec.clone().filter(|spec| spec.is_opt_in_part() && owner_key(&spec.owner) == owner)
         else {
-            return refused(Refusal::Invalid, "these are not the settings of one of the owner's carriers");
+            return refused(Refusal::Invalid, "these are not the settings of one of the owner's opt-in parts");
         };
         if spec.next_month().is_some_and(|next| next.from_ms <= now_ms) {
             return refused(Refusal::StaleRevision, "the next month has already begun");
         }
         let name = author.map_or("", |author| &author.name);
-        if carrier.expected_incarnation == 0 {
+        if opt_in_part.expected_incarnation == 0 {
             attribute(&mut spec, None, name);
             spec.set_flight(now_ms, now_ms);
             let caller = Caller { author: author.cloned(), describes: true, ..Caller::default() };
@@ -155,11 +157,11 @@ impl Book {
         }
         let is_expected = |at: &u32| {
             let state = self.state(*at);
-            (state.incarnation, state.revision) == (carrier.expected_incarnation, carrier.expected_revision)
+            (state.incarnation, state.revision) == (opt_in_part.expected_incarnation, opt_in_part.expected_revision)
                 && state.spec.owner == spec.owner
         };
         let Some(at) = self.by_name.get(spec.name.as_str()).copied().filter(is_expected) else {
-            return refused(Refusal::StaleRevision, "the carrier has changed");
+            return refused(Refusal::StaleRevision, "the opt-in part has changed");
         };
         let old = self.state(at).spec.clone();
         if self.opt_in_log_bytes(at) > OPT_IN_LOG_BYTES_MAX && !only_withdraws(&old, &spec, now_ms) {
@@ -170,10 +172,10 @@ impl Book {
         if let Err(field) = check_safe(&spec) {
             return refused(Refusal::Invalid, format!("{field} is invalid"));
         }
-        self.replace_carrier(at, spec, author.cloned(), carrier.changes_billable, now_ms)
+        self.replace_opt_in_part(at, spec, author.cloned(), opt_in_part.changes_billable, now_ms)
     }
 
-    fn replace_carrier(
+    fn replace_opt_in_part(
         &mut self,
         at: u32,
         spec: Spec,
@@ -201,10 +203,10 @@ impl Book {
         self.update(&update, Asked { id: "", content: None, caller: Some(&caller) })
     }
 
-    /// Renews the carriers whose next month has begun, and deletes those that have had no tracks for long enough.
-    pub(super) fn renew_carriers(&mut self) {
+    /// Renews the opt-in parts whose next month has begun, and deletes those that have had no tracks for long enough.
+    pub(super) fn renew_opt_in_parts(&mut self) {
         let now_ms = self.shard_time_ms;
-        let due = self.carriers_due.iter().take_while(|(due_ms, _)| *due_ms <= now_ms).take(PURGES_PER_COMMAND_MAX);
+        let due = self.opt_in_parts_due.iter().take_while(|(due_ms, _)| *due_ms <= now_ms).take(PURGES_PER_COMMAND_MAX);
         for at in due.map(|(_, key)| self.by_key[key]).collect::<Vec<_>>() {
             let old = self.state(at).spec.clone();
             let Some(next) = old.next_month() else {
@@ -216,12 +218,12 @@ impl Book {
             spec.renew();
             spec.set_flight(old.start_ms, next.from_ms.min(TIME_MAX_MS));
             let author = Author { name: next.author.clone(), ..Author::default() };
-            self.replace_carrier(at, spec, Some(author), false, now_ms);
+            self.replace_opt_in_part(at, spec, Some(author), false, now_ms);
         }
     }
 
-    /// Moves back the times of a carrier that came from a clock that was ahead.
-    pub(super) fn move_carrier_back(&mut self, at: u32, now_ms: u64) {
+    /// Moves back the times of an opt-in part that came from a clock that was ahead.
+    pub(super) fn move_opt_in_part_back(&mut self, at: u32, now_ms: u64) {
         let old = self.state(at).spec.clone();
         if old.opt_in.is_none() {
             return;

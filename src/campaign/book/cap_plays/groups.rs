@@ -62,12 +62,12 @@ pub struct Play {
     /// Hash of the listener's id.
     pub listener: u64,
     /// When its first outcome was reported.
-    pub heard_ms: u64,
+    pub played_ms: u64,
 }
 
 /// The plays of one campaign that its frequency cap counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct CapPlays {
     /// By the number of their first group.
     pages: BTreeMap<u16, Page>,
     /// How many upper bits of a listener's hash name its page. `None` means the rules before feature level 5.
@@ -86,7 +86,7 @@ struct Page {
     oldest_ms: u64,
 }
 
-impl Heard {
+impl CapPlays {
     /// Whether nobody is remembered.
     pub fn is_empty(&self) -> bool {
         self.pages.is_empty()
@@ -136,7 +136,7 @@ impl Heard {
     }
 
     fn set_page(&mut self, number: u16, plays: Arc<[Play]>) {
-        let times = || plays.iter().map(|play| play.heard_ms);
+        let times = || plays.iter().map(|play| play.played_ms);
         let oldest_ms = times().min().unwrap_or(0);
         self.latest_ms = times().fold(self.latest_ms, u64::max);
         self.oldest_ms = if self.is_empty() { oldest_ms } else { self.oldest_ms.min(oldest_ms) };
@@ -171,28 +171,28 @@ impl Heard {
 
     /// The same plays in other pages.
     pub(crate) fn with_page_bits(&self, bits: u8) -> Self {
-        let mut heard = Self { page_bits: Some(bits), ..Self::default() };
+        let mut cap_plays = Self { page_bits: Some(bits), ..Self::default() };
         let plays: Vec<Play> = self.pages.range(..FIRST_OVERFLOW).flat_map(|(_, page)| &*page.plays).copied().collect();
         let number = |play: &Play| page_of(groups_of(play.listener)[0], Some(bits));
         for page in plays.chunk_by(|one, other| number(one) == number(other)) {
-            heard.set_page(number(&page[0]), page.into());
+            cap_plays.set_page(number(&page[0]), page.into());
         }
         for (number, page) in self.pages.range(FIRST_OVERFLOW..) {
-            heard.set_page(*number, page.plays.clone());
+            cap_plays.set_page(*number, page.plays.clone());
         }
-        heard
+        cap_plays
     }
 
     /// When the next plays are to be forgotten. The time is rounded up, so that it rarely changes.
     pub(crate) fn forgets_ms(&self, window_ms: u64) -> Option<u64> {
-        let (heard_ms, step_ms) = match self.page_bits {
+        let (played_ms, step_ms) = match self.page_bits {
             Some(_) => (self.oldest_ms, step_ms(window_ms)),
             None => (self.latest_ms, 60_000),
         };
-        (!self.is_empty()).then(|| ((heard_ms / step_ms + 1) * step_ms).saturating_add(window_ms))
+        (!self.is_empty()).then(|| ((played_ms / step_ms + 1) * step_ms).saturating_add(window_ms))
     }
 
-    /// The time before which plays are forgotten, once [`Heard::forgets_ms`] has come. `None` means all plays.
+    /// The time before which plays are forgotten, once [`CapPlays::forgets_ms`] has come. `None` means all plays.
     pub(crate) fn kept_from_ms(&self, window_ms: u64, now_ms: u64) -> Option<u64> {
         let from_ms = now_ms.saturating_sub(window_ms) / step_ms(window_ms) * step_ms(window_ms);
         (self.page_bits.is_some() && from_ms <= self.latest_ms).then_some(from_ms)
@@ -205,11 +205,11 @@ impl Heard {
         let mut visited = 0;
         self.pages.retain(|number, page| {
             if page.oldest_ms < from_ms && visited < plays_max {
-                let kept: Arc<[Play]> = page.plays.iter().filter(|play| play.heard_ms >= from_ms).copied().collect();
+                let kept: Arc<[Play]> = page.plays.iter().filter(|play| play.played_ms >= from_ms).copied().collect();
                 changed.push(*number);
                 visited += page.plays.len();
                 self.len -= page.plays.len() - kept.len();
-                *page = Page { oldest_ms: kept.iter().map(|play| play.heard_ms).min().unwrap_or(0), plays: kept };
+                *page = Page { oldest_ms: kept.iter().map(|play| play.played_ms).min().unwrap_or(0), plays: kept };
             }
             !page.plays.is_empty()
         });
@@ -224,9 +224,9 @@ impl Heard {
     pub fn add(&mut self, play: Play, limit: FrequencyLimit, overflows: bool) -> u16 {
         let [first, overflow] = groups_of(play.listener);
         let is_in = |group| !of_listener(self.plays(group), play.listener).is_empty();
-        let is_overflow = overflows && !is_in(first) && (is_in(overflow) || self.is_full(first, play.heard_ms, limit));
+        let is_overflow = overflows && !is_in(first) && (is_in(overflow) || self.is_full(first, play.played_ms, limit));
         let group = if is_overflow { overflow } else { first };
-        let covered = |old: &&Play| limit.covers(old.heard_ms, play.heard_ms);
+        let covered = |old: &&Play| limit.covers(old.played_ms, play.played_ms);
         let mut plays: Vec<Play> = self.plays(group).iter().filter(covered).copied().collect();
         let at = plays.partition_point(|old| *old < play);
         plays.insert(at, play);
@@ -235,7 +235,7 @@ impl Heard {
         plays.drain(own.start..own.start + excess);
         if plays.len() > listeners_max(group) {
             let latest: Vec<Play> = latest_plays(&plays).collect();
-            let oldest = latest.iter().min_by_key(|play| (play.heard_ms, play.listener));
+            let oldest = latest.iter().min_by_key(|play| (play.played_ms, play.listener));
             if let Some(oldest) = oldest.filter(|_| latest.len() > listeners_max(group)) {
                 plays.retain(|play| play.listener != oldest.listener);
             }
@@ -249,7 +249,7 @@ impl Heard {
     pub fn count(&self, listener: u64, now_ms: u64, limit: FrequencyLimit) -> usize {
         let groups = groups_of(listener).map(|group| self.plays(group));
         let own = groups.into_iter().flat_map(|plays| &plays[of_listener(plays, listener)]);
-        own.filter(|play| limit.covers(play.heard_ms, now_ms)).count()
+        own.filter(|play| limit.covers(play.played_ms, now_ms)).count()
     }
 
     /// Whether this new listener can be remembered.
@@ -261,7 +261,7 @@ impl Heard {
     fn is_full(&self, group: u16, now_ms: u64, limit: FrequencyLimit) -> bool {
         let plays = self.plays(group);
         let max = listeners_max(group);
-        plays.len() >= max && latest_plays(plays).filter(|play| limit.covers(play.heard_ms, now_ms)).count() >= max
+        plays.len() >= max && latest_plays(plays).filter(|play| limit.covers(play.played_ms, now_ms)).count() >= max
     }
 
     /// Moves later plays, which have their times from a clock that was ahead, back to `now_ms`. Returns the pages that
@@ -269,8 +269,8 @@ impl Heard {
     pub fn move_back(&mut self, now_ms: u64) -> Vec<u16> {
         let mut moved = Vec::new();
         for (number, Page { plays, oldest_ms }) in &mut self.pages {
-            if plays.iter().any(|play| play.heard_ms > now_ms) {
-                *plays = plays.iter().map(|play| Play { heard_ms: play.heard_ms.min(now_ms), ..*play }).collect();
+            if plays.iter().any(|play| play.played_ms > now_ms) {
+                *plays = plays.iter().map(|play| Play { played_ms: play.played_ms.min(now_ms), ..*play }).collect();
                 *oldest_ms = now_ms.min(*oldest_ms);
                 moved.push(*number);
             }
@@ -286,13 +286,13 @@ impl Heard {
     pub(crate) fn check(&self) -> Result<(), String> {
         for (number, Page { plays, oldest_ms }) in &self.pages {
             let pages_of = |play: &Play| groups_of(play.listener).map(|group| page_of(group, self.page_bits));
-            let is_sound = |play: &Play| pages_of(play).contains(number) && play.heard_ms <= TIME_MAX_MS;
-            let has_oldest = plays.iter().map(|play| play.heard_ms).min() == Some(*oldest_ms);
+            let is_sound = |play: &Play| pages_of(play).contains(number) && play.played_ms <= TIME_MAX_MS;
+            let has_oldest = plays.iter().map(|play| play.played_ms).min() == Some(*oldest_ms);
             if !has_oldest || !plays.is_sorted() || !plays.iter().all(is_sound) {
                 return Err(format!("broken: listeners of page {number}"));
             }
         }
-        let times = || self.pages.values().flat_map(|page| &*page.plays).map(|play| play.heard_ms);
+        let times = || self.pages.values().flat_map(|page| &*page.plays).map(|play| play.played_ms);
         let found = (times().count(), times().min().unwrap_or(0), times().max());
         if found == (self.len, self.oldest_ms, self.latest_ms()) {
             Ok(())
@@ -354,31 +354,31 @@ mod tests {
 
     const LIMIT: FrequencyLimit = FrequencyLimit { cap: 2, window_ms: 100 };
 
-    fn heard(plays: &[(u64, u64)]) -> Heard {
-        let mut heard = Heard::default();
-        for (listener, heard_ms) in plays {
-            heard.add(Play { listener: *listener, heard_ms: *heard_ms }, LIMIT, true);
-            assert_eq!(heard.check(), Ok(()));
+    fn cap_plays(plays: &[(u64, u64)]) -> CapPlays {
+        let mut cap_plays = CapPlays::default();
+        for (listener, played_ms) in plays {
+            cap_plays.add(Play { listener: *listener, played_ms: *played_ms }, LIMIT, true);
+            assert_eq!(cap_plays.check(), Ok(()));
         }
-        heard
+        cap_plays
     }
 
     #[test]
     fn plays_count_until_they_leave_the_window() {
-        let heard = heard(&[(7, 0), (7, 60), (8, 60)]);
-        assert_eq!([0, 99, 100, 159, 160].map(|now_ms| heard.count(7, now_ms, LIMIT)), [2, 2, 1, 1, 0]);
-        assert_eq!([7, 8, 9].map(|listener| heard.count(listener, 60, LIMIT)), [2, 1, 0]);
+        let cap_plays = cap_plays(&[(7, 0), (7, 60), (8, 60)]);
+        assert_eq!([0, 99, 100, 159, 160].map(|now_ms| cap_plays.count(7, now_ms, LIMIT)), [2, 2, 1, 1, 0]);
+        assert_eq!([7, 8, 9].map(|listener| cap_plays.count(listener, 60, LIMIT)), [2, 1, 0]);
     }
 
     #[test]
     fn a_play_drops_what_its_group_no_longer_needs() {
-        let mut heard = heard(&[(1, 0), (2, 50), (3, 50), (3, 60), (3, 70)]);
-        let plays = |heard: &Heard| heard.page(0).map(|plays| plays.len());
-        assert_eq!(plays(&heard), Some(4), "two of listener 3, as many as the cap needs");
-        heard.add(Play { listener: 4, heard_ms: 150 }, LIMIT, true);
-        assert_eq!(plays(&heard), Some(3), "listeners 1 and 2 have left the window");
-        heard.add(Play { listener: 4, heard_ms: 140 }, LIMIT, true);
-        assert_eq!((heard.count(4, 150, LIMIT), heard.latest_ms()), (2, Some(150)), "a clock may step back");
+        let mut cap_plays = cap_plays(&[(1, 0), (2, 50), (3, 50), (3, 60), (3, 70)]);
+        let plays = |cap_plays: &CapPlays| cap_plays.page(0).map(|plays| plays.len());
+        assert_eq!(plays(&cap_plays), Some(4), "two of listener 3, as many as the cap needs");
+        cap_plays.add(Play { listener: 4, played_ms: 150 }, LIMIT, true);
+        assert_eq!(plays(&cap_plays), Some(3), "listeners 1 and 2 have left the window");
+        cap_plays.add(Play { listener: 4, played_ms: 140 }, LIMIT, true);
+        assert_eq!((cap_plays.count(4, 150, LIMIT), cap_plays.latest_ms()), (2, Some(150)), "a clock may step back");
     }
 
     #[test]
@@ -386,46 +386,46 @@ mod tests {
         let listeners = LISTENERS_PER_GROUP_MAX as u64;
         let plays: Vec<_> = (0..listeners).map(|listener| (listener, listener % 50)).collect();
         for (overflows, first) in [(false, 0), (true, 1)] {
-            let mut heard = heard(&plays);
-            heard.add(Play { listener: listeners, heard_ms: 99 }, LIMIT, overflows);
-            assert_eq!(heard.check(), Ok(()));
-            assert_eq!([0, 1, 50, listeners].map(|listener| heard.count(listener, 99, LIMIT)), [first, 1, 1, 1]);
+            let mut cap_plays = cap_plays(&plays);
+            cap_plays.add(Play { listener: listeners, played_ms: 99 }, LIMIT, overflows);
+            assert_eq!(cap_plays.check(), Ok(()));
+            assert_eq!([0, 1, 50, listeners].map(|listener| cap_plays.count(listener, 99, LIMIT)), [first, 1, 1, 1]);
         }
     }
 
     #[test]
     fn there_is_no_room_while_a_listeners_group_and_overflow_group_are_full() {
         let listeners = (LISTENERS_PER_GROUP_MAX + LISTENERS_PER_OVERFLOW_MAX) as u64;
-        let heard = heard(&(0..listeners).map(|listener| (listener, listener % 50)).collect::<Vec<_>>());
-        assert!(!heard.has_room(listeners, 99, LIMIT), "all of them are within the window");
-        assert!(heard.has_room(listeners, 100, LIMIT), "the first has left it");
-        assert!(heard.has_room(1 << (u64::BITS - OVERFLOW_BITS), 99, LIMIT), "another overflow group");
+        let cap_plays = cap_plays(&(0..listeners).map(|listener| (listener, listener % 50)).collect::<Vec<_>>());
+        assert!(!cap_plays.has_room(listeners, 99, LIMIT), "all of them are within the window");
+        assert!(cap_plays.has_room(listeners, 100, LIMIT), "the first has left it");
+        assert!(cap_plays.has_room(1 << (u64::BITS - OVERFLOW_BITS), 99, LIMIT), "another overflow group");
     }
 
     /// Groups are independent of each other, so 16 of the 4,096 stand for all.
     #[test]
     fn ten_million_listeners_are_counted_exactly() {
         let listeners = || (0..10_000_000 / 256).map(|number| crate::merge::chance(number, 0) >> 8);
-        let mut heard = Heard::default();
+        let mut cap_plays = CapPlays::default();
         for round in 0..2 {
             for listener in listeners() {
-                assert!(heard.has_room(listener, 0, LIMIT) && heard.count(listener, 0, LIMIT) == round);
-                heard.add(Play { listener, heard_ms: 0 }, LIMIT, true);
+                assert!(cap_plays.has_room(listener, 0, LIMIT) && cap_plays.count(listener, 0, LIMIT) == round);
+                cap_plays.add(Play { listener, played_ms: 0 }, LIMIT, true);
             }
         }
-        assert!(listeners().all(|listener| heard.count(listener, 0, LIMIT) == 2));
-        assert_eq!((heard.check(), size_of::<Play>()), (Ok(()), 16));
+        assert!(listeners().all(|listener| cap_plays.count(listener, 0, LIMIT) == 2));
+        assert_eq!((cap_plays.check(), size_of::<Play>()), (Ok(()), 16));
     }
 
     #[test]
     fn pages_follow_the_number_of_plays_and_change_no_count() {
-        let mut grouped = Heard::default();
-        let mut paged = Heard::default();
-        let mut cell = Heard::default();
+        let mut grouped = CapPlays::default();
+        let mut paged = CapPlays::default();
+        let mut cell = CapPlays::default();
         // One listener in four belongs to the first group, which overflows.
         let listener = |number: u64| crate::merge::chance(number, 0) >> if number.is_multiple_of(4) { 12 } else { 0 };
         for number in 0..6_000 {
-            let play = Play { listener: listener(number % 2_500), heard_ms: number / 50 };
+            let play = Play { listener: listener(number % 2_500), played_ms: number / 50 };
             if let Some(bits) = paged.bits_to_grow(true) {
                 paged = paged.with_page_bits(bits);
             }
@@ -435,7 +435,9 @@ mod tests {
         }
         assert_eq!((paged.check(), &cell, paged.len()), (Ok(()), &paged, grouped.len()));
         assert_eq!((paged.page_bits(), paged.pages.range(..FIRST_OVERFLOW).count()), (Some(7), 128));
-        let counts = |heard: &Heard| Vec::from_iter((0..2_500).map(|number| heard.count(listener(number), 120, LIMIT)));
+        let counts = |cap_plays: &CapPlays| {
+            Vec::from_iter((0..2_500).map(|number| cap_plays.count(listener(number), 120, LIMIT)))
+        };
         assert_eq!(counts(&paged), counts(&grouped));
 
         let (changed, _) = paged.forget_before(110, 1);
@@ -446,10 +448,10 @@ mod tests {
 
     #[test]
     fn times_of_a_clock_that_was_ahead_move_back() {
-        let mut heard = heard(&[(1, 10), (2, 90), (u64::MAX, 20)]);
-        assert_eq!(heard.move_back(50), [0]);
-        assert_eq!((heard.latest_ms(), heard.check()), (Some(50), Ok(())));
-        assert_eq!(heard.count(2, 149, LIMIT), 1);
-        assert_eq!(heard.count(2, 150, LIMIT), 0);
+        let mut cap_plays = cap_plays(&[(1, 10), (2, 90), (u64::MAX, 20)]);
+        assert_eq!(cap_plays.move_back(50), [0]);
+        assert_eq!((cap_plays.latest_ms(), cap_plays.check()), (Some(50), Ok(())));
+        assert_eq!(cap_plays.count(2, 149, LIMIT), 1);
+        assert_eq!(cap_plays.count(2, 150, LIMIT), 0);
     }
 }

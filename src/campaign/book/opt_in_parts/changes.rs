@@ -1,10 +1,10 @@
-//! Describes the changes of a carrier for its change log and for the feed. Its budget and its flight mean nothing to its
+//! Describes the changes of an opt-in part for its change log and for the feed. Its budget and its flight mean nothing to its
 //! owner, so they are left out.
 
 use super::only_in;
 use crate::proto::{FieldChange, Spec};
 
-/// The tracks of one change that a change log names. The carrier's own log has all of them.
+/// The tracks of one change that a change log names. The opt-in part's own log has all of them.
 const TRACKS_LOGGED: usize = 10;
 /// The fields that list tracks.
 pub(in crate::book) const TRACK_FIELDS: [&str; 2] = ["track_ids", "next_track_ids"];
@@ -35,7 +35,7 @@ pub(super) fn logged(before: &Spec, after: &Spec) -> Vec<FieldChange> {
     changes
 }
 
-/// The first settings of a new carrier, apart from its tracks.
+/// The first settings of a new opt-in part, apart from its tracks.
 pub(in crate::book) fn first(spec: &Spec) -> Vec<FieldChange> {
     let artist = spec.opt_in.as_ref().map(|opt_in| change("opt_in_artist", String::new(), opt_in.artist.clone()));
     artist.into_iter().chain(targets(&Spec::default(), spec)).collect()

@@ -21,10 +21,10 @@ pub(super) const DISK_STALLED: &str = "disk stalled";
 
 /// A node's flaws in a few words each.
 pub(super) fn flaws_of(seen: &Seen<'_>, node: NodeId) -> Vec<String> {
-    let ailments = Ailment::ALL.into_iter().filter(|ailment| ailment.is_of(seen, node));
-    let mut flaws: Vec<String> = ailments.map(|ailment| ailment.name().to_owned()).collect();
+    let node_findings = NodeFinding::ALL.into_iter().filter(|node_finding| node_finding.is_of(seen, node));
+    let mut flaws: Vec<String> = node_findings.map(|node_finding| node_finding.name().to_owned()).collect();
     let sync = Duration::from_micros(seen.conditions.get(&node).map_or(0, |condition| condition.sync_micros));
-    if Ailment::DiskSlow.is_of(seen, node) && !is_only_slow(sync) {
+    if NodeFinding::DiskSlow.is_of(seen, node) && !is_only_slow(sync) {
         flaws.push(DISK_STALLED.to_owned());
     }
     flaws
@@ -32,7 +32,7 @@ pub(super) fn flaws_of(seen: &Seen<'_>, node: NodeId) -> Vec<String> {
 
 /// Something that is wrong with a node although it answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ailment {
+pub(super) enum NodeFinding {
     /// One of its replicas differs from the majority.
     OtherData,
     /// Its link keeps failing.
@@ -55,7 +55,7 @@ pub(super) enum Ailment {
     Overloaded,
 }
 
-impl Ailment {
+impl NodeFinding {
     /// All of them, the worst first.
     pub(super) const ALL: [Self; 10] = [
         Self::OtherData,

@@ -1,6 +1,6 @@
 //! A second, small file that records up to where the log is synced, to distinguish damage from a torn tail.
 //!
-//! Within the log a torn tail and a damaged last batch look the same. The witness is exact for votes (it is written
+//! Within the log a torn tail and a damaged last batch look the same. The watermark is exact for votes (it is written
 //! before a vote is acknowledged), and about a second behind for the rest.
 
 use std::{
@@ -16,7 +16,7 @@ use raft_engine::internals::LogQueue;
 
 use super::super::durable_files::sync_dir;
 
-/// The synced state of the log when the witness was written.
+/// The synced state of the log when the watermark was written.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Promise {
     /// Number of the last synced batch.
@@ -40,7 +40,7 @@ pub(super) struct Promise {
 }
 
 /// The file and its next content.
-pub(super) struct Witness {
+pub(super) struct Watermark {
     path: PathBuf,
     next: Mutex<Next>,
 }
@@ -55,7 +55,7 @@ struct Next {
 
 const CRC_BYTES: usize = 4;
 
-impl Witness {
+impl Watermark {
     /// Reads what a file promises; `None` if there is none. A file that can't be read is `InvalidData`: it is replaced
     /// by renaming, never torn.
     pub(super) fn read(path: &PathBuf) -> io::Result<Option<Promise>> {
@@ -77,7 +77,7 @@ impl Witness {
         Self { path, next: Mutex::new(Next { promise, batches, stale: true }) }
     }
 
-    /// A batch was synced; `votes` are those it changed (`None`: the group was removed). True if the witness must be
+    /// A batch was synced; `votes` are those it changed (`None`: the group was removed). True if the watermark must be
     /// stored before the batch is acknowledged.
     pub(super) fn synced(&self, batch: u64, file: u64, votes: &[(u32, Option<Vec<u8>>)]) -> bool {
         let mut next = self.next.lock();
@@ -122,7 +122,7 @@ impl Witness {
         self.write(&mut next)
     }
 
-    /// Whether [`Witness::store`] has something to do.
+    /// Whether [`Watermark::store`] has something to do.
     pub(super) fn stale(&self) -> bool {
         self.next.lock().stale
     }
@@ -159,12 +159,12 @@ mod tests {
     fn every_flipped_bit_and_every_cut_of_the_file_is_noticed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("witness");
-        assert_eq!(Witness::read(&path).unwrap(), None);
-        let witness = Witness::new(path.clone(), Promise::default(), BTreeMap::new());
-        assert!(witness.synced(7, 1, &[(3, Some(b"vote".to_vec()))]));
-        witness.rewritten(2, 99);
-        witness.store().unwrap();
-        let promise = Witness::read(&path).unwrap().unwrap();
+        assert_eq!(Watermark::read(&path).unwrap(), None);
+        let watermark = Watermark::new(path.clone(), Promise::default(), BTreeMap::new());
+        assert!(watermark.synced(7, 1, &[(3, Some(b"vote".to_vec()))]));
+        watermark.rewritten(2, 99);
+        watermark.store().unwrap();
+        let promise = Watermark::read(&path).unwrap().unwrap();
         assert_eq!((promise.batch, promise.rewrite_ends[&2]), (7, 99));
 
         let good = fs::read(&path).unwrap();
@@ -172,11 +172,11 @@ mod tests {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, bad).unwrap();
-            assert_eq!(Witness::read(&path).unwrap_err().kind(), io::ErrorKind::InvalidData, "bit {bit}");
+            assert_eq!(Watermark::read(&path).unwrap_err().kind(), io::ErrorKind::InvalidData, "bit {bit}");
         }
         for len in 0..good.len() {
             fs::write(&path, &good[..len]).unwrap();
-            assert_eq!(Witness::read(&path).unwrap_err().kind(), io::ErrorKind::InvalidData, "cut to {len}");
+            assert_eq!(Watermark::read(&path).unwrap_err().kind(), io::ErrorKind::InvalidData, "cut to {len}");
         }
     }
 }

@@ -22,7 +22,7 @@ const LOST_MAX: u32 = 9;
 const LOST_PER_GAINED: u32 = 3;
 const CHECK_EVERY_MS: u64 = 500;
 
-pub(super) struct Places {
+pub(super) struct RunnersUp {
     markers: Arc<Markers>,
     /// The pairs in which the runner-up had a place in both slates, only without the album, and only with it.
     kept: u32,
@@ -32,7 +32,7 @@ pub(super) struct Places {
     without_replica: BTreeSet<usize>,
 }
 
-impl Places {
+impl RunnersUp {
     pub(super) fn new(markers: Arc<Markers>) -> Self {
         Self { markers, kept: 0, lost: 0, gained: 0, without_replica: BTreeSet::new() }
     }
@@ -75,7 +75,7 @@ fn is_decided(reply: &v1::BuildSlateResponse) -> bool {
         && reply.refused.iter().all(|refused| refused.status() != ClaimStatus::Unavailable)
 }
 
-impl Oracle for Places {
+impl Oracle for RunnersUp {
     fn name(&self) -> &'static str {
         "places"
     }
@@ -112,7 +112,7 @@ mod tests {
     fn the_runner_up_must_not_lose_its_place_far_more_often_than_it_gains_one() {
         let placed = reply(Some(RUNNER_UP), ClaimStatus::FrequencyCap);
         let empty = reply(None, ClaimStatus::FrequencyCap);
-        let mut oracle = Places::new(Arc::default());
+        let mut oracle = RunnersUp::new(Arc::default());
         let mut holds = |times, with_album: &_, without_album: &_| {
             (0..times).all(|_| oracle.compared(&Compared { node: 0, with_album, without_album }).is_ok())
         };

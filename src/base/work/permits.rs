@@ -1,8 +1,8 @@
-//! The places of one pool, and who may take them.
+//! The permits of one pool, and who may take them.
 //!
-//! A caller gets another place only while it holds fewer than are free. One caller therefore gets half of a pool, a
+//! A caller gets another permit only while it holds fewer than are free. One caller therefore gets half of a pool, a
 //! second one half of the rest, and so on, without anybody knowing how many callers there will be. The reserve counts
-//! as free only for operators. When a place becomes free, the waiting caller with the fewest places gets it.
+//! as free only for operators. When a permit becomes free, the waiting caller with the fewest permits gets it.
 
 use std::{collections::BTreeMap, pin::pin, sync::Arc};
 
@@ -20,11 +20,11 @@ use crate::{
     rpc::Pool,
 };
 
-/// Operators have this part of a shared pool to themselves, and at least one place.
+/// Operators have this part of a shared pool to themselves, and at least one permit.
 const RESERVE_PART: u32 = 8;
-/// The most calls of one caller that wait for a place in a pool.
+/// The most calls of one caller that wait for a permit in a pool.
 const WAITING_OF_ONE_MAX: usize = 256;
-/// The most calls that wait for a place in a pool. Operators may exceed it.
+/// The most calls that wait for a permit in a pool. Operators may exceed it.
 const WAITING_MAX: usize = 1_024;
 /// A stream has stalled if it has not moved for this time.
 const STALL: Duration = Duration::from_secs(10);
@@ -60,12 +60,12 @@ impl Tenant {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
     size: u32,
-    /// The places that only operators get. It is `None` if the first callers may take all places.
+    /// The permits that only operators get. It is `None` if the first callers may take all permits.
     reserve: Option<u32>,
     has_queue: bool,
     /// Whether only the reserve is given out while the node is strained.
     is_shed: bool,
-    /// How long a stream may stall although nobody needs its place.
+    /// How long a stream may stall although nobody needs its permit.
     stall_max: Duration,
 }
 
@@ -91,7 +91,7 @@ impl Limits {
     }
 }
 
-pub(super) struct Places {
+pub(super) struct Permits {
     pool: Pool,
     limits: Limits,
     metrics: PoolMetrics,
@@ -147,13 +147,13 @@ impl State {
             let next = fitting.min_by_key(|(_, (tenant, _))| self.held_by(*tenant)).map(|(ticket, _)| *ticket);
             let Some((tenant, wake)) = next.and_then(|ticket| self.waiting.remove(&ticket)) else { return };
             self.give(tenant);
-            // A caller that has just given up returns the place when it drops its ticket.
+            // A caller that has just given up returns the permit when it drops its ticket.
             let _ = wake.send(());
         }
     }
 }
 
-impl Places {
+impl Permits {
     pub(super) fn new(pool: Pool, limits: Limits, metrics: PoolMetrics) -> Arc<Self> {
         Arc::new(Self { pool, limits, metrics, state: Mutex::default() })
     }
@@ -166,21 +166,21 @@ impl Places {
         self: &Arc<Self>,
         tenant: Tenant,
         is_strained: bool,
-        patience: Duration,
-    ) -> Result<Place, Refused> {
-        let (ticket, queued) = self.ask(tenant, is_strained, !patience.is_zero())?;
-        let place = Place { places: Arc::clone(self), tenant, ticket };
+        wait_max: Duration,
+    ) -> Result<Permit, Refused> {
+        let (ticket, queued) = self.ask(tenant, is_strained, !wait_max.is_zero())?;
+        let permit = Permit { permits: Arc::clone(self), tenant, ticket };
         let Some(given) = queued else {
             self.metrics.wait.observe_micros(0);
-            return Ok(place);
+            return Ok(permit);
         };
         let begun = Instant::now();
-        let is_given = timeout(patience, given).await.is_ok();
+        let is_given = timeout(wait_max, given).await.is_ok();
         self.metrics.wait.observe_micros(begun.elapsed().as_micros() as u64);
-        if is_given { Ok(place) } else { Err(self.refusal(&self.state.lock(), tenant)) }
+        if is_given { Ok(permit) } else { Err(self.refusal(&self.state.lock(), tenant)) }
     }
 
-    /// Returns a ticket, and what to wait for unless the ticket has a place at once.
+    /// Returns a ticket, and what to wait for unless the ticket has a permit at once.
     fn ask(
         &self,
         tenant: Tenant,
@@ -219,26 +219,26 @@ impl Places {
     }
 }
 
-/// A place in a pool. It is free again when this is dropped.
-pub struct Place {
-    places: Arc<Places>,
+/// A permit in a pool. It is free again when this is dropped.
+pub struct Permit {
+    permits: Arc<Permits>,
     tenant: Tenant,
     ticket: u64,
 }
 
-/// A stream has stalled, and must give its place back.
+/// A stream has stalled, and must give its permit back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the node ended this stream, because the caller had stopped reading or sending")]
 pub struct Stalled;
 
-impl Place {
+impl Permit {
     /// Waits for the caller to read or send the next part of a stream.
     ///
     /// # Errors
-    /// The stream has stalled while its caller could not get another place, or it has stalled for longer than its pool
+    /// The stream has stalled while its caller could not get another permit, or it has stalled for longer than its pool
     /// allows. A slow caller is thus left alone as long as there is room.
     pub async fn unless_stalled<T>(&self, progress: impl Future<Output = T>) -> Result<T, Stalled> {
-        let Places { limits, metrics, state, .. } = &*self.places;
+        let Permits { limits, metrics, state, .. } = &*self.permits;
         let begun = Instant::now();
         let mut progress = pin!(progress);
         loop {
@@ -253,13 +253,13 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut state = self.places.state.lock();
+        let mut state = self.permits.state.lock();
         if state.waiting.remove(&self.ticket).is_none() {
-            state.take_back(self.tenant, &self.places.limits);
+            state.take_back(self.tenant, &self.permits.limits);
         }
-        self.places.show(&state);
+        self.permits.show(&state);
     }
 }
 
@@ -274,14 +274,14 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(3_600);
 
-    fn places(limits: Limits) -> Arc<Places> {
-        Places::new(Pool::Reports, limits, Metrics::new().work.of(Pool::Reports).clone())
+    fn permits(limits: Limits) -> Arc<Permits> {
+        Permits::new(Pool::Reports, limits, Metrics::new().work.of(Pool::Reports).clone())
     }
 
-    async fn take_all(places: &Arc<Places>, tenant: Tenant) -> Vec<Place> {
+    async fn take_all(permits: &Arc<Permits>, tenant: Tenant) -> Vec<Permit> {
         let mut taken = Vec::new();
-        while let Ok(place) = places.take(tenant, false, Duration::ZERO).await {
-            taken.push(place);
+        while let Ok(permit) = permits.take(tenant, false, Duration::ZERO).await {
+            taken.push(permit);
         }
         taken
     }
@@ -297,47 +297,47 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_free_place_goes_to_the_waiting_caller_with_the_fewest() {
-        let places = places(Limits::shared(8).queued());
-        let mut north = take_all(&places, owner("north")).await;
-        assert_eq!(places.take(owner("north"), false, LONG).await.err(), Some(Refused::Share(Pool::Reports)));
-        let others = [take_all(&places, owner("east")).await, take_all(&places, owner("west")).await];
+    async fn a_free_permit_goes_to_the_waiting_caller_with_the_fewest() {
+        let permits = permits(Limits::shared(8).queued());
+        let mut north = take_all(&permits, owner("north")).await;
+        assert_eq!(permits.take(owner("north"), false, LONG).await.err(), Some(Refused::Share(Pool::Reports)));
+        let others = [take_all(&permits, owner("east")).await, take_all(&permits, owner("west")).await];
         assert_eq!([north.len(), others[0].len(), others[1].len()], [4, 2, 1]);
-        assert_eq!(places.take(owner("south"), false, LONG).await.err(), Some(Refused::Full(Pool::Reports)));
+        assert_eq!(permits.take(owner("south"), false, LONG).await.err(), Some(Refused::Full(Pool::Reports)));
 
-        let mut earlier = Box::pin(places.take(owner("west"), false, LONG));
-        let mut later = Box::pin(places.take(owner("south"), false, LONG));
+        let mut earlier = Box::pin(permits.take(owner("west"), false, LONG));
+        let mut later = Box::pin(permits.take(owner("south"), false, LONG));
         assert!(poll!(&mut earlier).is_pending() && poll!(&mut later).is_pending());
-        assert_eq!(places.metrics.waiting.get(), 2);
+        assert_eq!(permits.metrics.waiting.get(), 2);
         north.pop();
         assert!(poll!(&mut earlier).is_pending());
-        let south = later.await.expect("it has no place yet");
+        let south = later.await.expect("it has no permit yet");
 
-        // The waiting call gets a place, but is cancelled before it runs again.
+        // The waiting call gets a permit, but is cancelled before it runs again.
         drop((north, others, south));
         drop(earlier);
-        assert_eq!((places.metrics.taken.get(), places.metrics.waiting.get()), (0, 0));
-        assert!(places.state.lock().held.is_empty());
+        assert_eq!((permits.metrics.taken.get(), permits.metrics.waiting.get()), (0, 0));
+        assert!(permits.state.lock().held.is_empty());
     }
 
     #[tokio::test]
     async fn one_caller_cannot_fill_the_queue() {
-        let places = places(Limits::shared(3).queued());
-        let _held = [take_all(&places, owner("north")).await, take_all(&places, owner("east")).await];
-        let queued = std::iter::from_fn(|| places.ask(owner("north"), false, true).ok());
+        let permits = permits(Limits::shared(3).queued());
+        let _held = [take_all(&permits, owner("north")).await, take_all(&permits, owner("east")).await];
+        let queued = std::iter::from_fn(|| permits.ask(owner("north"), false, true).ok());
         assert_eq!(queued.count(), WAITING_OF_ONE_MAX);
-        assert!(places.ask(owner("south"), false, true).is_ok_and(|(_, queued)| queued.is_some()));
+        assert!(permits.ask(owner("south"), false, true).is_ok_and(|(_, queued)| queued.is_some()));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_stream_ends_soon_if_places_are_short_and_otherwise_at_its_limit() {
-        let places = places(Limits::shared(8).stalling_at_most(LONG));
-        let mut north = take_all(&places, owner("north")).await;
+    async fn a_stalled_stream_ends_soon_if_permits_are_short_and_otherwise_at_its_limit() {
+        let permits = permits(Limits::shared(8).stalling_at_most(LONG));
+        let mut north = take_all(&permits, owner("north")).await;
         for limit in [STALL, LONG] {
-            let place = north.pop().expect("a place");
+            let permit = north.pop().expect("a permit");
             let begun = Instant::now();
-            assert_eq!(place.unless_stalled(tokio::time::sleep(STALL / 2)).await, Ok(()));
-            assert_eq!(place.unless_stalled(pending::<()>()).await, Err(Stalled));
+            assert_eq!(permit.unless_stalled(tokio::time::sleep(STALL / 2)).await, Ok(()));
+            assert_eq!(permit.unless_stalled(pending::<()>()).await, Err(Stalled));
             assert_eq!(begun.elapsed(), STALL / 2 + limit);
         }
     }

@@ -1,6 +1,6 @@
-//! The log of a carrier, which says for a royalty system which track was opted in when, where and by whom.
+//! The log of an opt-in part, which says for a royalty system which track was opted in when, where and by whom.
 //!
-//! After each change, the book compares the carrier with the end of its log and appends the difference. A next month
+//! After each change, the book compares the opt-in part with the end of its log and appends the difference. A next month
 //! takes effect at its start, however late the renewal comes. A reader adds that entry in the same way, so an outage
 //! does not change what an export says. Times never decrease within a log.
 
@@ -13,7 +13,7 @@ use crate::{
     book::{
         Book, CampaignState,
         archive::{CHECKED, Records, Section},
-        limits::CARRIER_KEPT_MS,
+        limits::OPT_IN_PART_KEPT_MS,
     },
     proto::{Caller, ChangeLog, OptInEntry, OptInLog, OptInTargets, State, Stops},
 };
@@ -121,7 +121,7 @@ impl OptInLog {
         self.entries.iter().flat_map(|entry| &entry.added).map(String::as_str).collect()
     }
 
-    /// Decodes the log in a campaign's records. It is empty unless the campaign is a carrier.
+    /// Decodes the log in a campaign's records. It is empty unless the campaign is an opt-in part.
     pub(in crate::book) fn of(records: &Records) -> Result<Self, String> {
         let bytes = records.decode::<ChangeLog>(Section::Changes)?.opt_ins;
         Self::decode(&bytes[..]).map_err(|error| format!("its opt-ins can't be decoded: {error}"))
@@ -142,9 +142,10 @@ impl OptInLog {
         }
     }
 
-    /// Enters the carrier's next month if that has begun. Returns whether it has.
-    pub(in crate::book) fn enter_next_month(&mut self, carrier: &CampaignState, now_ms: u64) -> bool {
-        let Some(next) = carrier.spec.next_month().filter(|next| next.from_ms <= now_ms.max(self.latest_ms())) else {
+    /// Enters the opt-in part's next month if that has begun. Returns whether it has.
+    pub(in crate::book) fn enter_next_month(&mut self, opt_in_part: &CampaignState, now_ms: u64) -> bool {
+        let Some(next) = opt_in_part.spec.next_month().filter(|next| next.from_ms <= now_ms.max(self.latest_ms()))
+        else {
             return false;
         };
         let mut entry = self.standing().change_to(&next.tracks, next.targets.as_ref().unwrap_or(EVERYWHERE));
@@ -159,20 +160,21 @@ impl OptInLog {
         true
     }
 
-    /// Appends whatever the carrier has that the log lacks.
-    fn follow(&mut self, carrier: &CampaignState, author: &str, now_ms: u64) {
-        let is_renewed = self.enter_next_month(carrier, now_ms);
+    /// Appends whatever the opt-in part has that the log lacks.
+    fn follow(&mut self, opt_in_part: &CampaignState, author: &str, now_ms: u64) {
+        let is_renewed = self.enter_next_month(opt_in_part, now_ms);
         let standing = self.standing();
         let mut entry = match is_renewed {
             true => OptInEntry::default(),
-            false => standing.change_to(&carrier.spec.tracks, &carrier.spec.opt_in_targets()),
+            false => standing.change_to(&opt_in_part.spec.tracks, &opt_in_part.spec.opt_in_targets()),
         };
-        let barred: BTreeSet<&str> = carrier.bars.iter().map(|bar| bar.track.as_str()).collect();
+        let barred: BTreeSet<&str> =
+            opt_in_part.restrictions.iter().map(|restriction| restriction.track.as_str()).collect();
         entry.barred = barred.difference(&standing.barred).map(ToString::to_string).collect();
         entry.unbarred = standing.barred.difference(&barred).map(ToString::to_string).collect();
-        entry.stops = Some(carrier.stops()).filter(|stops| *stops != standing.stops).cloned();
-        if carrier.state != standing.state {
-            entry.set_state(carrier.state);
+        entry.stops = Some(opt_in_part.stops()).filter(|stops| *stops != standing.stops).cloned();
+        if opt_in_part.state != standing.state {
+            entry.set_state(opt_in_part.state);
         }
         self.push(entry, author, now_ms);
     }
@@ -205,22 +207,22 @@ impl OptInLog {
 }
 
 impl Book {
-    /// Brings the log of a carrier up to date. Other campaigns have none.
+    /// Brings the log of an opt-in part up to date. Other campaigns have none.
     pub(in crate::book) fn record_opt_in(&mut self, at: u32, caller: Option<&Caller>, now_ms: u64) {
-        let carrier = self.state(at).clone();
-        if carrier.spec.opt_in.is_none() {
+        let opt_in_part = self.state(at).clone();
+        if opt_in_part.spec.opt_in.is_none() {
             return;
         }
         let author = caller.and_then(|caller| caller.author.as_ref()).map_or("", |author| &author.name);
-        let horizon_ms = self.shard_time_ms.saturating_sub(CARRIER_KEPT_MS);
+        let horizon_ms = self.shard_time_ms.saturating_sub(OPT_IN_PART_KEPT_MS);
         let kept = self.change_opt_in_log(at, |log| {
-            log.follow(&carrier, author, now_ms);
+            log.follow(&opt_in_part, author, now_ms);
             let has_old = log.entries.first().is_some_and(|first| first.at_ms < horizon_ms);
             log.forget_before(horizon_ms);
             has_old.then(|| log.tracks().into_iter().map(str::to_owned).collect::<BTreeSet<_>>())
         });
         if let Some(kept) = kept {
-            self.forget_former_tracks(carrier.id(), |track| kept.contains(track));
+            self.forget_former_tracks(opt_in_part.id(), |track| kept.contains(track));
         }
     }
 
