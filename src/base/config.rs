@@ -15,7 +15,7 @@ pub use explain::{Explained, markdown};
 pub use load::{Flag, Loaded, load};
 
 use andante_cluster::directory::MAX_SHARDS;
-use andante_files::value;
+use andante_formats::value;
 use tracing::level_filters::LevelFilter;
 
 use crate::{documented::documented, settings::Settings};

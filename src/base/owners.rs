@@ -47,7 +47,7 @@ pub enum RecordError {
 
 /// The normal form of an owner's name. It is the form that the commands make of what is typed.
 pub fn normal(name: &str) -> Cow<'_, str> {
-    if name.is_ascii() { name.trim().into() } else { andante_files::value::clean(name).into() }
+    if name.is_ascii() { name.trim().into() } else { andante_formats::value::clean(name).into() }
 }
 
 /// The names that a query for an owner must match, because earlier releases stored a name as it was given.

@@ -8,7 +8,7 @@ use andante_api::{
     settings::{Kind, Presence, Setting},
     v1::ActorStatus,
 };
-use andante_files::value::{length_text, money_text};
+use andante_formats::value::{length_text, money_text};
 
 /// A value for people, from its text in a `FieldChange` or from [`Setting::text`].
 pub fn value(setting: &Setting, text: &str) -> String {

@@ -300,7 +300,14 @@ fn crates_that_use_only_the_public_api_do_not_depend_on_the_server() {
         inner.retain(|used| ["andante-server", "andante-cluster"].contains(&used.as_str()));
         assert!(inner.is_empty(), "{name} depends on {inner:?}");
     }
-    assert!(dependencies("andante-feed").contains("andante-files"), "indirect dependencies are found");
+    assert!(dependencies("andante-feed").contains("andante-formats"), "indirect dependencies are found");
+}
+
+#[test]
+fn the_crates_of_a_node_do_not_depend_on_those_for_files_and_people() {
+    let mut above = dependencies("andante-server");
+    above.retain(|used| ["andante-files", "andante-ingest", "andante-ui-shared"].contains(&used.as_str()));
+    assert!(above.is_empty(), "the server depends on {above:?}");
 }
 
 /// The crates of a chain are compiled one after the other, however many cores a machine has.

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use andante_files::text;
+use andante_formats::text;
 use anyhow::{Context as _, anyhow, ensure};
 use constant_time_eq::constant_time_eq_32;
 use http::{HeaderMap, HeaderName, HeaderValue};

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use andante_files::{text, value};
+use andante_formats::{text, value};
 use clap::ValueEnum;
 use serde_json::Value;
 use toml::de::{DeTable, DeValue};

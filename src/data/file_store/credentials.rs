@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use andante_files::text;
+use andante_formats::text;
 use async_trait::async_trait;
 use object_store::{CredentialProvider, aws::AwsCredential};
 

@@ -1,20 +1,11 @@
-//! Files as people and programs save them: Unicode text, JSON in any layout, tables of any spreadsheet, numbers
-//! and money in any notation that is unambiguous. What may mean two things is refused, with what to write instead.
+//! Files with a structure, as people and programs save them: JSON in any layout, and the tables of any spreadsheet.
 //!
-//! - [`text`] turns bytes into text. Everything else reads text.
-//! - [`sheet`] also accepts Excel's workbooks.
-//! - [`json`] reads records by the messages of `.proto` files, [`table`] rows with a header.
-//! - [`value`] reads single values, whether they stand in a file or on the command line.
+//! - [`sheet`] reads text files and Excel's workbooks.
+//! - [`json`] reads records by the messages of `.proto` files, and [`table`] reads rows with a header.
 
-pub mod compressed;
 pub mod json;
-pub mod name;
-mod number;
 pub mod sheet;
 pub mod table;
-pub mod text;
-pub mod value;
 
 pub use json::JsonError;
 pub use table::TableError;
-pub use text::FileError;

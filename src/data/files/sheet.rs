@@ -1,4 +1,4 @@
-//! Files as spreadsheets save them. These are Excel's workbooks, and all that [`text`](crate::text) reads.
+//! Files as spreadsheets save them. These are Excel's workbooks, and all that [`text`](andante_formats::text) reads.
 //!
 //! A child process reads each workbook, so the program must call [`run_if_child`] when it starts. A test binary does
 //! not do that, and gets an error for every workbook.
@@ -12,6 +12,7 @@ use std::{
     path::Path,
 };
 
+use andante_formats::text::{self, FileError, Input, LINE_BYTES_MAX, ZIP};
 use serde::{Deserialize, Serialize};
 
 use self::child::{ChildError, Limits};
@@ -19,7 +20,6 @@ pub use self::{
     child::run_if_child,
     traits::{Trait, Traits},
 };
-use crate::text::{self, FileError, Input, LINE_BYTES_MAX, ZIP};
 
 /// The largest workbook, and the largest size of its unpacked parts. That is enough for some 300,000 campaigns.
 const PACKED_BYTES_MAX: u64 = 64 << 20;

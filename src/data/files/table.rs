@@ -5,15 +5,14 @@ use std::{
     io::{self, BufRead},
 };
 
-use super::{
+mod cells;
+mod layout;
+
+use andante_formats::{
     name::{is_same, letters},
     text::{LINE_BYTES_MAX, next_line},
     value::clean,
 };
-
-mod cells;
-mod layout;
-
 pub use cells::Cells;
 use cells::Quoting;
 pub use layout::{blank_title, is_total, is_total_word};
@@ -93,7 +92,7 @@ pub enum Field {
 }
 
 impl Table {
-    /// Reads the header. The input is UTF-8 with `\n` at line ends, as [`read`](super::text::read) gives it.
+    /// Reads the header. The input is UTF-8 with `\n` at line ends, as [`read`](andante_formats::text::read) gives it.
     ///
     /// # Errors
     /// There is no header, or it has too many columns, or it names a column twice.

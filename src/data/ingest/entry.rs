@@ -7,7 +7,7 @@ use andante_api::{
     placement_id,
     v1::{OutcomeEvent, OutcomeKind},
 };
-use andante_files::{name::is_same, value};
+use andante_formats::{name::is_same, value};
 
 use crate::mapping::{Action, Mapping, PARTS, Part};
 

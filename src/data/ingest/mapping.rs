@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, str::FromStr, sync::Arc};
 
 use andante_api::{REVERSAL_REASON_BYTES_MAX, v1::OutcomeKind};
-use andante_files::{name::is_same, value::clean};
+use andante_formats::{name::is_same, value::clean};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};

@@ -15,7 +15,7 @@ mod tests;
 
 use std::io::{self, Read as _};
 
-use andante_files::{
+use andante_formats::{
     compressed::Compression,
     text::{self, Input},
 };

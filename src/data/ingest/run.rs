@@ -12,7 +12,7 @@ use std::{
 use andante_api::EVENTS_MAX;
 use andante_client::Client;
 use andante_file_store::{StoreError, Target, normalize};
-use andante_files::text::Input;
+use andante_formats::text::Input;
 use andante_macros::boxed;
 use futures::{StreamExt as _, stream::FuturesOrdered};
 use tokio::{

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use andante_api::v1::OutcomeEvent;
-use andante_files::{FileError, text};
+use andante_formats::{FileError, text};
 
 use crate::{
     entry::{Bad, Entry, Play},

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_base::work::checkpoint;
 use andante_campaign::proto::Track;
-use andante_files::value::{clean, fold};
+use andante_formats::value::{clean, fold};
 use andante_rules::register::{READ_MAX, TrackFilter};
 use tokio::time::Instant;
 

@@ -32,7 +32,7 @@ use andante_campaign::{
     pacing::Settings,
 };
 use andante_cluster::ShardId;
-use andante_files::value::percent;
+use andante_formats::value::percent;
 use andante_rules::advice;
 use parking_lot::{Mutex, RwLock};
 use tokio::time::{Duration, Instant};

@@ -17,7 +17,7 @@ use andante_campaign::{
     pacing::Settings,
     proto::{Spec, State},
 };
-use andante_files::value::percent;
+use andante_formats::value::percent;
 use andante_rules::{
     advice::{self, Restrictions},
     terms,

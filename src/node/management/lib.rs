@@ -149,7 +149,7 @@ pub enum WriteError {
     /// A forced change would give up more late plays than the caller has accepted; nothing changed.
     #[error(
         "this gives up late plays that may be worth up to {}. They would never be billed",
-        andante_files::value::money_text(*loss_micros)
+        andante_formats::value::money_text(*loss_micros)
     )]
     LossNotAccepted {
         /// The most that they may be worth.

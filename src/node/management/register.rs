@@ -16,7 +16,7 @@ use andante_campaign::{
     token::track_key,
 };
 use andante_cluster::{ShardId, directory::Directory, host::SettingError};
-use andante_files::value;
+use andante_formats::value;
 use andante_router::{
     peer::v1::{ListTracks, ReadRegister, RegisterPart},
     topology::Topology,

@@ -15,7 +15,7 @@ use andante_campaign::{
     opt_in_part_names::is_opt_in_part_name,
     pacing::Settings,
 };
-use andante_files::value::fold;
+use andante_formats::value::fold;
 
 use super::ListFilter;
 use crate::reports::explanation::phase_of;

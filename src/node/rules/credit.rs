@@ -19,7 +19,7 @@
 
 use andante_base::records::{OwnerCount, OwnerRecord};
 use andante_campaign::proto::{Campaign, Exposure, Spec};
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 use andante_machine::mutant;
 
 use super::{

@@ -11,7 +11,7 @@ use andante_campaign::{
     proto::{Restriction, RestrictionCause, Track, TrackChange},
     spec::wrong_track,
 };
-use andante_files::value::{self, clean, fold};
+use andante_formats::value::{self, clean, fold};
 
 /// The tracks that one shard holds. They take about 500 MB on each of its replicas.
 const SHARD_TRACKS_MAX: u64 = 2_000_000;

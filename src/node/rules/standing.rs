@@ -2,7 +2,7 @@
 
 use andante_api::v1::OwnerUsage;
 use andante_base::records::{OwnerCount, OwnerRecord};
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 
 use crate::credit::Credit as _;
 

@@ -6,7 +6,7 @@ use andante_api::{
 };
 use andante_base::{settings::ClusterSettings, words};
 use andante_campaign::limits::*;
-use andante_files::value::length_text;
+use andante_formats::value::length_text;
 use andante_machine::mutant;
 use tonic_types::FieldViolation;
 

@@ -7,7 +7,7 @@ use andante_campaign::{
     proto::{Kind, Spec},
     spec::shortest_hold_ms,
 };
-use andante_files::value::{length_text, money_text};
+use andante_formats::value::{length_text, money_text};
 
 /// Campaigns that can deliver less than this share of their budget get a warning.
 const DELIVERABLE: f64 = 0.99;

@@ -1,6 +1,6 @@
 //! The HTML report, which is a single file. It takes its sentences from the verdict, as the terminal does.
 
-use andante_files::value::{money_text, percent};
+use andante_formats::value::{money_text, percent};
 use askama::Template;
 
 use crate::demo::{

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use andante_api::v1::{ClaimStatus, MissingReason};
 use andante_base::words::counted;
-use andante_files::value::{money_text, percent, rounded_micros};
+use andante_formats::value::{money_text, percent, rounded_micros};
 use serde::Serialize;
 
 use crate::{demo::plan::READINGS, verify::Findings};

@@ -23,7 +23,7 @@ use andante_campaign::{
     proto::Spec,
     traffic::{HOUR_MS, HOURS, Shape},
 };
-use andante_files::value;
+use andante_formats::value;
 use serde::Serialize;
 
 pub use self::{

@@ -3,7 +3,7 @@
 mod answer;
 
 use andante_base::settings::{FREQUENCY_CAP, LISTENER_COST_LIMIT};
-use andante_files::value::{money_text, percent, rounded_micros};
+use andante_formats::value::{money_text, percent, rounded_micros};
 use askama::Template;
 use serde::Serialize;
 

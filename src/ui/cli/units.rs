@@ -13,7 +13,7 @@ pub(crate) fn missing(args: &[OsString]) -> Option<String> {
         args.iter().map(|arg| arg.to_str().unwrap_or_default()).take_while(|word| *word != "--").collect();
     words.iter().enumerate().find_map(|(at, word)| {
         let (option, value) = word.split_once('=').or_else(|| Some((*word, *words.get(at + 1)?)))?;
-        let number = andante_files::value::whole(value).ok().filter(|number| *number > 0)?;
+        let number = andante_formats::value::whole(value).ok().filter(|number| *number > 0)?;
         OPTIONS.contains(&option).then(|| format!("{option} {value} has no unit. Write {number}s or {number}ms"))
     })
 }

@@ -39,7 +39,7 @@ impl Unit<'_> {
     /// Like [`Unit::show`], but rounded, because the last digits of an estimate mean nothing.
     pub(super) fn show_about(self, amount: u64) -> String {
         let is_rounded = matches!(self, Self::Money(_)) && amount >= 5_000;
-        self.show(if is_rounded { andante_files::value::rounded_micros(amount) } else { amount })
+        self.show(if is_rounded { andante_formats::value::rounded_micros(amount) } else { amount })
     }
 
     /// The verb for a delivered amount in titles and legends, such as `Spent`.

@@ -6,7 +6,7 @@
 use andante_api::v1::{
     BuildSlateRequest, CampaignDecision, CampaignSpec, DecisionReason, GetScoresRequest, GetScoresResponse, Role,
 };
-use andante_files::value;
+use andante_formats::value;
 use andante_ui_shared::{
     failure::Failure,
     look::counted,

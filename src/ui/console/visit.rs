@@ -13,7 +13,7 @@ use andante_base::{
 };
 use andante_client::{CallError, Client, ClientConfig, Deadlines};
 use andante_cluster::env::CallerEnv;
-use andante_files::value;
+use andante_formats::value;
 use askama::Template;
 use axum::{
     BoxError,

@@ -13,7 +13,7 @@ use std::{
 use andante_base::config::Secret;
 use andante_client::{ADDRESSES_MAX, Authority, Client, ClientConfig, ConfigError, Deadlines, Reread};
 use andante_cluster::env::{Rng as _, SystemRng};
-use andante_files::{FileError, text, value};
+use andante_formats::{FileError, text, value};
 
 use super::{
     failure::{Failure, UNAVAILABLE},

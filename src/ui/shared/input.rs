@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use andante_files::{FileError, text};
+use andante_formats::{FileError, text};
 use andante_ingest::WholeFileError;
 
 use super::failure::Failure;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use andante_api::v1::{GetTracksRequest, Track};
 use andante_client::{CallError, Client};
-use andante_files::{name::is_same, value};
+use andante_formats::{name::is_same, value};
 
 /// The names in one lookup. An ISRC can stand for many tracks.
 const NAMES_AT_ONCE: usize = 1_000;

@@ -11,10 +11,8 @@ use andante_api::{
     settings::SETTINGS,
     v1::{self, CampaignSpec, CampaignState},
 };
-use andante_files::{
-    json::{Document, Node, Rules, Schema},
-    name::is_same,
-};
+use andante_files::json::{Document, Node, Rules, Schema};
+use andante_formats::name::is_same;
 
 /// Every message of the contract.
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {

@@ -9,11 +9,11 @@ use std::{
 
 pub use andante_base::words::counted;
 use andante_campaign::explain::Pace;
-use andante_files::value::money_decimals;
+use andante_formats::value::money_decimals;
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-pub use andante_files::value::{money_in_column, money_text as money, percent};
+pub use andante_formats::value::{money_in_column, money_text as money, percent};
 
 /// In a narrower terminal whole lines are easier to read than columns of single letters.
 const WIDTH_MIN: u16 = 20;

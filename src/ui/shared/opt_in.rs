@@ -4,7 +4,7 @@ pub mod columns;
 pub mod file;
 
 use andante_api::v1::{MonthSelection, OptInList, Selection, SelectionDifference, TrackChange, TrackDifference};
-use andante_files::value;
+use andante_formats::value;
 
 use super::{look::counted, time};
 

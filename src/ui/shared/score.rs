@@ -2,7 +2,7 @@
 
 use super::connect::new_request_id;
 use andante_api::v1::{BuildSlateRequest, Candidate, GetScoresResponse, MissingReason};
-use andante_files::value;
+use andante_formats::value;
 
 /// Where tracks appear if neither an option nor the file says it.
 pub const SURFACE: &str = "radio";

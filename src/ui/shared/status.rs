@@ -7,7 +7,7 @@ use super::{
 use andante_api::v1::{
     BackupStatus, Cordon, Funnel, GetClusterStatusResponse, NodeStatus, ReplicaStatus, ShardStatus, SurfaceCost,
 };
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 use andante_status::{by, operation::because};
 
 /// How one node reaches another.

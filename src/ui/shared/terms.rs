@@ -2,7 +2,7 @@
 
 use andante_api::v1::{self, BillableKind, OwnerTerms};
 use andante_client::{CallError, Client};
-use andante_files::value::{self, length_text, money_text};
+use andante_formats::value::{self, length_text, money_text};
 use andante_rules::{account::OPENING_REFERENCE, standing::signed_money};
 use clap::ValueEnum as _;
 

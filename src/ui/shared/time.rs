@@ -6,7 +6,7 @@ use andante_base::calendar;
 use andante_cluster::env::{Clock as _, SystemClock};
 use jiff::{Span, SpanRelativeTo, Timestamp, fmt::temporal::DateTimeParser, tz::Disambiguation};
 
-pub use andante_files::value::length_text as length;
+pub use andante_formats::value::length_text as length;
 
 /// Times in RFC 3339 and RFC 9557. A local time that comes twice or never is refused, not guessed.
 static TIMES: DateTimeParser = DateTimeParser::new().disambiguation(Disambiguation::Reject);

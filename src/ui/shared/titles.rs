@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use andante_api::v1::{Campaign, CampaignSpec, GetTracksRequest, GetTracksResponse, Track};
 use andante_client::Client;
-use andante_files::value;
+use andante_formats::value;
 use andante_rules::register::READ_MAX;
 
 /// The longest wait for one answer of the register.

@@ -11,11 +11,10 @@ use std::io::Cursor;
 
 use andante_files::{
     TableError,
-    name::is_same,
     sheet::{Choice, Trait, Traits},
     table::{self, Row, TITLE_LINES_MAX, Table, column_name},
-    value,
 };
+use andante_formats::{name::is_same, value};
 
 use crate::campaign::sheet::{ARTIST_NAMES, ISRC_NAMES, TITLE_NAMES, TRACK_ID_NAMES, cell};
 

@@ -7,7 +7,7 @@ use std::{
     str::FromStr,
 };
 
-use andante_files::value;
+use andante_formats::value;
 use clap::builder::{OsStringValueParser, PathBufValueParser, TypedValueParser};
 
 use super::{failure::Failure, time};

@@ -2,6 +2,7 @@
 
 use std::{cell::Cell, fmt};
 
+use andante_formats::name::is_same;
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor},
@@ -9,7 +10,6 @@ use serde::{
 use serde_json::value::RawValue;
 
 use super::JsonError;
-use crate::name::is_same;
 
 /// Characters of a value that an error shows.
 const SHOWN_CHARS: usize = 40;
@@ -168,12 +168,12 @@ impl<'a> Node<'a> {
 
     /// Its value if it is a whole number, also in quotes.
     pub fn whole(self) -> Option<u64> {
-        crate::value::whole_literal(self.shown().trim_matches('"')).ok()
+        andante_formats::value::whole_literal(self.shown().trim_matches('"')).ok()
     }
 
     /// Its value if it is a finite number, also in quotes.
     pub fn decimal(self) -> Option<f64> {
-        crate::value::decimal(self.raw.trim_matches('"')).ok()
+        andante_formats::value::decimal(self.raw.trim_matches('"')).ok()
     }
 
     /// Whether it is an array.

@@ -2,6 +2,10 @@
 
 use std::{collections::BTreeMap, mem::take};
 
+use andante_formats::{
+    name::{is_same, nearest},
+    value,
+};
 use prost::{DecodeError, Message as _};
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet,
@@ -11,10 +15,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::{JsonError, Node};
-use crate::{
-    name::{is_same, nearest},
-    value,
-};
 
 /// What the `.proto` files don't tell of their messages.
 #[derive(Clone, Copy, Debug)]

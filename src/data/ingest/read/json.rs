@@ -3,8 +3,8 @@
 use andante_files::{
     JsonError,
     json::{Document, Node, with_quoted_words},
-    text,
 };
+use andante_formats::text;
 
 use super::{
     Sink, Unfinished,

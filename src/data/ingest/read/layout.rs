@@ -2,7 +2,8 @@
 
 use std::{mem::take, rc::Rc};
 
-use andante_files::{table::TITLE_LINES_MAX, text, value};
+use andante_files::table::TITLE_LINES_MAX;
+use andante_formats::{text, value};
 
 use super::{
     Ending, Sink, Unfinished, json,

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, io};
 
-use andante_files::text::{Input, LINE_BYTES_MAX, MARK};
+use andante_formats::text::{Input, LINE_BYTES_MAX, MARK};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Position;

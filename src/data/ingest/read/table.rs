@@ -5,9 +5,9 @@
 use std::{collections::VecDeque, io::Cursor, mem::take, rc::Rc, slice};
 
 use andante_api::v1::OutcomeKind;
-use andante_files::{
+use andante_files::table::{self, Table};
+use andante_formats::{
     name::is_same,
-    table::{self, Table},
     text::{LINE_BYTES_MAX, NOT_UTF8},
 };
 

@@ -12,7 +12,8 @@ use ::parquet::{
     schema::parser::parse_message_type,
 };
 use andante_api::json::token_to_text;
-use andante_files::{table::Field, text::LINE_BYTES_MAX};
+use andante_files::table::Field;
+use andante_formats::text::LINE_BYTES_MAX;
 use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::{Value, json};

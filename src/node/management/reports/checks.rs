@@ -11,7 +11,7 @@ use andante_campaign::{
     explain::{Diagnosis, LostReason, NO_TRAFFIC_MS, projection::Delivery},
     proto::{Counters, Kind, Restriction, State},
 };
-use andante_files::value::{money_text, percent};
+use andante_formats::value::{money_text, percent};
 use andante_rules::advice::{self, Restrictions};
 
 use super::{PacingView, daily_cap::LowCap};

@@ -8,7 +8,7 @@ use andante_campaign::{
     spec::is_text,
     statement,
 };
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 use andante_macros::boxed;
 use andante_router::peer::v1::{Days, ReadReport};
 use andante_rules::{credit::Credit as _, validate::Violations};

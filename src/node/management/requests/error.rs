@@ -18,7 +18,7 @@ use andante_cluster::{
     host::{OperationError, ProposeError, SettingError},
     security::SecurityError,
 };
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 

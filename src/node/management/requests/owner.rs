@@ -94,7 +94,7 @@ pub async fn record_payment(
             "the payment {reference:?} was {}, and still counts as {}. If the owner has paid again, record that with \
              another reference",
             if counted_micros == 0 { "cancelled" } else { "corrected" },
-            andante_files::value::money_text(counted_micros)
+            andante_formats::value::money_text(counted_micros)
         ));
     }
     Ok(v1::RecordPaymentResponse { owner: Some(shown(management, &name)), repeated, warnings })

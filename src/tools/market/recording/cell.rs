@@ -1,7 +1,8 @@
 //! Reads the values in one row of requests.
 
 use andante_campaign::limits::{RELEVANCE_MAX, TRACK_BYTES_MAX};
-use andante_files::{table::Field, value};
+use andante_files::table::Field;
+use andante_formats::value;
 
 use super::{AT_MAX_MS, NO_MARKET, columns::Column};
 

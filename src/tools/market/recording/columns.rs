@@ -1,6 +1,6 @@
 //! Finds the columns of requests among those of a file.
 
-use andante_files::name::is_same;
+use andante_formats::name::is_same;
 
 /// The names of each column. A name in the plural is that of a list.
 pub const COLUMN_NAMES: [&[&str]; 9] = [

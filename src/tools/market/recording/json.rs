@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use andante_files::{JsonError, json::Node, table::Field, value};
+use andante_files::{JsonError, json::Node, table::Field};
+use andante_formats::value;
 
 /// Objects that lie deeper in a record are not looked into.
 const DEPTH_MAX: usize = 4;
@@ -35,7 +36,7 @@ impl<'a> Record<'a> {
         }
         let is_decision = kind == "decision";
         if is_decision {
-            members.retain(|(name, _)| OF_DECISION.iter().any(|known| andante_files::name::is_same(known, name)));
+            members.retain(|(name, _)| OF_DECISION.iter().any(|known| andante_formats::name::is_same(known, name)));
         }
         let mut record = Self { header: Vec::new(), values: Vec::new(), is_decision };
         let mut outer_names = HashSet::new();

@@ -8,9 +8,9 @@ use std::{
 use andante_campaign::spec::wrong_surface;
 use andante_files::{
     json::{Document, with_quoted_words},
-    name::is_same,
     table::{Field, Table},
 };
+use andante_formats::name::is_same;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{

@@ -1,7 +1,7 @@
 //! The result of a replay in a sentence, and beside it what can change that result by a tenth.
 
 use andante_base::words::counted;
-use andante_files::value::{money_text, percent, rounded_micros};
+use andante_formats::value::{money_text, percent, rounded_micros};
 
 use super::{AtLimit, reached_by_impatient};
 use crate::market::Options;

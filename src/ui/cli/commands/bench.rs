@@ -3,7 +3,7 @@
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use andante_cluster::env::{Rng as _, SystemRng};
-use andante_files::value;
+use andante_formats::value;
 use andante_tools::{
     bench::{self, Mix, Options, Progress},
     load::{Flow, Lists},

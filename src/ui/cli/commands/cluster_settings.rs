@@ -50,7 +50,7 @@ fn pair(text: &str) -> Result<Change, String> {
         Kind::Share | Kind::ShareOrNone => typed::share(value).map(Value::Share),
         Kind::BySurface if is_none || value.is_empty() => Ok(Value::BySurface(BySurface::new())),
         Kind::BySurface => by_surface(value).map(Value::BySurface),
-        Kind::Zones => Ok(Value::Zones(if is_none { Vec::new() } else { andante_files::value::list(value) })),
+        Kind::Zones => Ok(Value::Zones(if is_none { Vec::new() } else { andante_formats::value::list(value) })),
         Kind::CountOrNone(_) => typed::count_or_none(value).map(|count| Value::Whole(count.into())),
         Kind::Switch => match value.to_lowercase().as_str() {
             "true" | "on" | "yes" | "1" => Ok(Value::Switch(true)),

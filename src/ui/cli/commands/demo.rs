@@ -17,7 +17,7 @@ use andante_campaign::limits::TRACK_BYTES_MAX;
 use andante_cluster::env::Env;
 use andante_console::{self as console, Protection};
 use andante_file_store::Target;
-use andante_files::value;
+use andante_formats::value;
 use andante_tools::demo::{
     self, Options, Progress, Showcase, ShowcaseOptions,
     check::{self, CHECKED_TRACKS_MAX},

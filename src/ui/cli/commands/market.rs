@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use andante_files::value;
+use andante_formats::value;
 use andante_tools::market::{
     self, Allocation, Contents, DAY_MS, FLIGHT_MAX_MS, FLIGHT_MIN_MS, KnownWeek, Options, Report, Reports, Resilience,
     Shocks, Situation,

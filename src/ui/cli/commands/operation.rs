@@ -12,7 +12,7 @@ use std::{
 
 use andante_api::v1::{self, OperationKind, OperationState};
 use andante_client::{CallError, Client};
-use andante_files::value;
+use andante_formats::value;
 use andante_ui_shared::{
     connect::{Common, new_request_id},
     failure::Failure,

@@ -9,10 +9,8 @@ use andante_api::{
     json::token_from_text,
     v1::{OutcomeEvent, OutcomeKind, OutcomeStatus},
 };
-use andante_files::{
-    json::{Document, JsonError, Node},
-    value,
-};
+use andante_files::json::{Document, JsonError, Node};
+use andante_formats::value;
 use andante_ingest::{needs_length, read_outcomes};
 use andante_ui_shared::{
     connect::Common,

@@ -6,7 +6,7 @@ use std::{mem::discriminant, path::PathBuf, process::ExitCode};
 
 use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1::ReversalStatus};
 use andante_client::{Client, Reversed};
-use andante_files::value;
+use andante_formats::value;
 use andante_ingest::Play;
 use andante_ui_shared::{
     connect::Common,

@@ -8,7 +8,7 @@ use std::{path::PathBuf, process::ExitCode};
 
 use andante_api::v1::{BuildSlateRequest, FinishSlateRequest, GetScoresRequest};
 use andante_client::CallError;
-use andante_files::value;
+use andante_formats::value;
 use andante_ui_shared::{
     connect::Common,
     failure::Failure,
@@ -193,7 +193,7 @@ mod tests {
 
     use super::*;
     use andante_api::v1::Candidate;
-    use andante_files::text;
+    use andante_formats::text;
 
     const PLAIN: &str = concat!(
         r#"{"listener_id": "anna", "surface": "mix", "market": "SE", "slate_length": 1, "arm": 60000, "#,

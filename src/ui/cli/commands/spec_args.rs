@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use andante_api::v1::{BaseVersion, BillableKind, CampaignSpec, CampaignState};
-use andante_files::value;
+use andante_formats::value;
 use andante_ui_shared::{
     campaign::{
         file::{self, tidy},

@@ -7,7 +7,7 @@ use andante_api::{
         SetSuspensionRequest,
     },
 };
-use andante_files::value::slug;
+use andante_formats::value::slug;
 use andante_rules::standing;
 use andante_ui_shared::{look::counted, typed};
 
@@ -87,7 +87,7 @@ impl Reader<'_> {
     }
 
     fn text(&mut self, field: Field) -> String {
-        let text = andante_files::value::clean(self.form.get(field.0));
+        let text = andante_formats::value::clean(self.form.get(field.0));
         if text.is_empty() {
             self.refuse(field, "this is required");
         }

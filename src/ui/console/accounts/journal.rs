@@ -1,7 +1,7 @@
 //! An owner's journal as a table, with the latest entry first.
 
 use andante_api::v1::JournalEntry;
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 use andante_ui_shared::terms::{change_in_words, missing_in_words};
 use askama::Template;
 

@@ -5,7 +5,7 @@ use andante_api::{
     json::{token_from_text, token_to_text},
     v1::{Owner, OwnerTerms},
 };
-use andante_files::value::length_text;
+use andante_formats::value::length_text;
 use andante_ui_shared::terms::{TERMS, Term};
 use prost::Message as _;
 
@@ -97,7 +97,7 @@ fn in_words(widget: Widget, text: &str, currency: &str) -> String {
     match widget {
         Widget::MoneyOrNone if text == "none" => "No limit".to_owned(),
         Widget::Money | Widget::MoneyOrNone => {
-            andante_files::value::money(text).map_or_else(|_| text.to_owned(), |micros| text::money(micros, currency))
+            andante_formats::value::money(text).map_or_else(|_| text.to_owned(), |micros| text::money(micros, currency))
         }
         Widget::Switch(options) => options.iter().find(|(value, _)| *value == text).map_or(text, |it| it.1).to_owned(),
         Widget::Number | Widget::Lengths(_) => capitalised(text),

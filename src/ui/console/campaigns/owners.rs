@@ -6,7 +6,7 @@ use andante_api::v1::{
     GetOwnerRequest, GetReportRequest, ListOwnersRequest, ListOwnersResponse, Owner, ReportDimension, Role,
 };
 use andante_client::CallError;
-use andante_files::value::{clean, fold};
+use andante_formats::value::{clean, fold};
 use andante_ui_shared::{
     failure::Failure,
     report::{self, Report, due_micros},

@@ -1,7 +1,7 @@
 //! An owner's terms and credit in plain words. Sellers change them on a page of their own.
 
 use andante_api::v1::{BillableKind, GetOwnerRequest, GetOwnerResponse, Owner, OwnerTerms, OwnerUsage, Role};
-use andante_files::value::length_text;
+use andante_formats::value::length_text;
 use andante_ui_shared::terms::{self, TERMS};
 use askama::Template;
 

@@ -4,7 +4,7 @@ use andante_api::{
     settings::{Kind, Setting},
     v1::CampaignSpec,
 };
-use andante_files::value;
+use andante_formats::value;
 use andante_ui_shared::{campaign::sheet::setting_text, time};
 
 use crate::text;

@@ -10,7 +10,7 @@ use andante_api::{
 };
 use andante_base::calendar;
 use andante_campaign::limits::TRACKS_MAX;
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 use andante_rules::{
     review::{Review, review_new, review_update, setting_changes},
     terms::complete,

@@ -6,7 +6,7 @@ use andante_api::v1::{
     CampaignSpec, Forecast, ForecastBasis, ForecastCampaignsRequest, ForecastCampaignsResponse, ForecastLimit,
     ForecastLoss, ForecastOptInResponse, PlannedOptIn,
 };
-use andante_files::value::money_text;
+use andante_formats::value::money_text;
 use andante_ui_shared::{
     forecast::{TRACKS_MAX, about, basis, is_known, length},
     look::first_of,

@@ -9,7 +9,7 @@ use andante_api::{
     settings::{Group, Kind, Setting},
     v1::{BillableKind, GetOwnerRequest, OwnerTerms},
 };
-use andante_files::value;
+use andante_formats::value;
 use andante_ui_shared::{terms::read as read_owner, time};
 use askama::Template;
 use jiff::civil::{Date, Time};

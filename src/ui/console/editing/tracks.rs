@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use andante_api::v1::{GetTracksRequest, ListTracksRequest, Track};
 use andante_campaign::limits::TRACKS_MAX;
-use andante_files::value;
+use andante_formats::value;
 use andante_ui_shared::blocks::Blocks;
 use askama::Template;
 

@@ -10,8 +10,8 @@ use andante_client::Client;
 use andante_files::{
     json::Document,
     sheet::{Choice, Sheet},
-    value,
 };
+use andante_formats::value;
 
 use super::sheet::{self, Findings, Reading};
 use crate::{

@@ -3,7 +3,7 @@
 use andante_api::v1::{self, Attention, Campaign, CampaignOrder, CampaignPhase, CampaignState};
 use andante_campaign::explain::{LostReason, Pace};
 use andante_client::Client;
-use andante_files::value::fold;
+use andante_formats::value::fold;
 
 use crate::typed;
 

@@ -1,7 +1,7 @@
 //! Campaigns as people and programs save them are read as what they mean, or refused with the cause.
 
 use andante_api::v1::BillableKind;
-use andante_files::text;
+use andante_formats::text;
 use andante_testkit::texts::{pretty, saved};
 
 use super::*;

@@ -3,7 +3,8 @@
 //! Labels send the same layout every month, so the order of these names must not change. It differs from the register's
 //! order, because `ID` and `Song ID` often hold the label's own numbers.
 
-use andante_files::{name::is_same, sheet::Choice};
+use andante_files::sheet::Choice;
+use andante_formats::name::is_same;
 
 use crate::{
     campaign::sheet::{ARTIST_NAMES, ISRC_NAMES, TRACK_ID_NAMES, is_among, which_has_tracks},

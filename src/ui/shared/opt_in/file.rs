@@ -10,8 +10,8 @@ use andante_client::{CallError, Client};
 use andante_files::{
     sheet::{self, Choice, Sheet, Trait, Traits},
     table::{Row, TITLE_LINES_MAX, blank_title},
-    value,
 };
+use andante_formats::value;
 
 use super::columns::{Columns, ListReading, TRACKS};
 use crate::{

@@ -7,8 +7,8 @@ use andante_files::{
     json::{Document, Node},
     sheet::{self, Sheet, Traits},
     table::{Row, TITLE_LINES_MAX, blank_title},
-    value::{self, clean},
 };
+use andante_formats::value::{self, clean};
 use andante_rules::register::{NAME_BYTES_MAX, REASON_BYTES_MAX};
 
 use super::{

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use andante_formats::name::is_same;
+
 use super::parts::Place;
 use crate::{
-    name::is_same,
     sheet::{Choice, Sheet, Trait, Traits},
     table::{TITLE_LINES_MAX, column_name},
 };

@@ -3,7 +3,7 @@
 use andante_actor::cell::OffTarget;
 use andante_api::v1::{CheckResult, DeliveryCheck, DeliveryCondition as Condition};
 use andante_campaign::explain::LostReason;
-use andante_files::value::percent;
+use andante_formats::value::percent;
 use andante_rules::advice;
 
 use super::{Facts, advised};

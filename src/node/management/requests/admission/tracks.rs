@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use andante_api::v1::CampaignSpec;
 use andante_base::work::checkpoint;
 use andante_campaign::{proto::Spec, spec::wrong_track};
-use andante_files::value;
+use andante_formats::value;
 use andante_rules::register::{Allowed, Lookup, READ_MAX};
 use tokio::time::Instant;
 use tonic_types::FieldViolation;

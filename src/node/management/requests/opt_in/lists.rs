@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Bound};
 use andante_api::v1::{self, SelectedArtist, SelectedTrack};
 use andante_base::work::checkpoint;
 use andante_campaign::{proto::Caller, token::track_key};
-use andante_files::value::{clean, fold};
+use andante_formats::value::{clean, fold};
 use andante_macros::boxed;
 use prost::Message as _;
 use tokio::time::Instant;

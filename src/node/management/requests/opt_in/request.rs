@@ -10,7 +10,7 @@ use andante_campaign::{
     proto::{Caller, Track},
     spec::{is_text, wrong_market, wrong_surface, wrong_track},
 };
-use andante_files::value::{self, clean};
+use andante_formats::value::{self, clean};
 use andante_rules::{
     register::{self, Allowed, Lookup, NAME_BYTES_MAX, READ_MAX, TrackFilter},
     validate::Violations,

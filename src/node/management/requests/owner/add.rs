@@ -4,7 +4,7 @@
 use andante_api::v1;
 use andante_base::access::{AccessError, NewToken, Role, Roles, TOKEN_NAME_BYTES_MAX};
 use andante_campaign::proto::Caller;
-use andante_files::value::slug;
+use andante_formats::value::slug;
 use andante_macros::boxed;
 use andante_rules::{account::Edit, standing::signed_money};
 use tokio::time::Instant;

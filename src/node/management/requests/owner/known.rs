@@ -7,7 +7,7 @@ use andante_base::{
     access::{Role, Roles},
     work::checkpoint,
 };
-use andante_files::name::may_be_confused;
+use andante_formats::name::may_be_confused;
 use andante_macros::boxed;
 use tokio::time::Instant;
 

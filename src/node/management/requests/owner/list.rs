@@ -8,7 +8,7 @@ use andante_base::{
     records::OwnerRecord,
     work::checkpoint,
 };
-use andante_files::value::fold;
+use andante_formats::value::fold;
 use andante_macros::boxed;
 use andante_rules::{
     account::{Edit, payment_key},

@@ -5,7 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use andante_files::{name::is_same, table::column_name, text};
+use andante_files::table::column_name;
+use andante_formats::{name::is_same, text};
 use andante_ingest::ParquetTable;
 use andante_tools::market::{COLUMN_NAMES, Naming, RECORDING_BYTES_MAX, Recording, RequestReader};
 use andante_ui_shared::{

@@ -6,7 +6,7 @@ use andante_base::{
     access::SignOn,
     config::{Config, ConfigError, Explained, Loaded},
 };
-use andante_files::FileError;
+use andante_formats::FileError;
 use andante_ui_shared::look;
 use comfy_table::{ColumnConstraint, Table};
 use serde::Serialize;

@@ -10,7 +10,7 @@ use andante_cluster::{
     host::{Join, StartError},
     peer::is_member_at,
 };
-use andante_files::text;
+use andante_formats::text;
 use anyhow::Context as _;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};

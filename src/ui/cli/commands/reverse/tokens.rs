@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use andante_files::value;
+use andante_formats::value;
 use andante_ingest::{Play, read_reversals};
 use andante_ui_shared::{input::refused, json};
 

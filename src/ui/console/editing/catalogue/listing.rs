@@ -9,7 +9,7 @@ use andante_api::v1::{
     ListSelectedArtistsRequest, ListSelectedTracksRequest, ListTracksRequest, SelectedArtist, SelectedTrack, Selection,
     Track,
 };
-use andante_files::value::fold;
+use andante_formats::value::fold;
 use andante_rules::register::READ_MAX;
 use andante_ui_shared::{blocks::Blocks, look::first_of};
 use serde_json::{Value, json};

@@ -1,7 +1,8 @@
 //! The columns of a table of campaigns, and the names by which people and programs know them.
 
 use andante_api::settings::{Kind, SETTINGS, Setting};
-use andante_files::{name::is_same, sheet::Choice, table::column_name};
+use andante_files::{sheet::Choice, table::column_name};
+use andante_formats::name::is_same;
 
 use super::{Reading, amount};
 use crate::isrcs::tracks_are_ids_beside;

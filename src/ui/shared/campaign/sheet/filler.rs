@@ -3,8 +3,8 @@
 use andante_files::{
     sheet::{Trait, Traits},
     table::{self, Row, column_name, is_total_word},
-    value,
 };
+use andante_formats::value;
 
 use super::column::Column;
 

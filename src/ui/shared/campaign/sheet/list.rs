@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use andante_files::value;
+use andante_formats::value;
 
 use crate::typed;
 

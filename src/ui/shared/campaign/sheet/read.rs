@@ -17,8 +17,8 @@ use andante_campaign::{
 use andante_files::{
     sheet::{Sheet, Trait, Traits},
     table::{Row, Table, blank_title, column_name},
-    value,
 };
+use andante_formats::value;
 use clap::ValueEnum;
 
 use super::{

@@ -7,7 +7,7 @@ use std::{
 
 use andante_api::settings;
 use andante_campaign::{limits::TRACKS_MAX, token::campaign_key};
-use andante_files::value;
+use andante_formats::value;
 
 use super::{Findings, filler::DASHES};
 use crate::{isrcs::Pair, json::Given};

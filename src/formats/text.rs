@@ -18,7 +18,7 @@ pub const LINE_BYTES_MAX: usize = 1 << 20;
 /// The byte-order mark of UTF-8.
 pub const MARK: &[u8] = "\u{feff}".as_bytes();
 /// Workbooks of Excel and other programs are ZIP archives.
-pub(crate) const ZIP: [u8; 4] = *b"PK\x03\x04";
+pub const ZIP: [u8; 4] = *b"PK\x03\x04";
 /// Compressions that are not read, by the first bytes of their files.
 const COMPRESSED: [(&[u8], &str); 4] =
     [(b"BZh", "bzip2"), (b"\xfd7zX", "xz"), (b"\x04\x22\x4d\x18", "LZ4"), (b"\xff\x06\0\0", "Snappy")];
@@ -73,7 +73,10 @@ pub fn read(path: &Path, bytes_max: u64) -> Result<String, FileError> {
 
 /// Opens a file, or standard input for `-`, and returns its first bytes with all of it. A file that is too large by its
 /// size is refused before it is read.
-pub(crate) fn open(path: &Path, bytes_max: u64) -> Result<(Vec<u8>, Input<'static>), FileError> {
+///
+/// # Errors
+/// See [`FileError`].
+pub fn open(path: &Path, bytes_max: u64) -> Result<(Vec<u8>, Input<'static>), FileError> {
     let unreadable = |cause| FileError::Unreadable { path: path.to_owned(), cause };
     if path.as_os_str() == "-" {
         return peek(Box::new(io::stdin())).map_err(unreadable);
@@ -126,7 +129,10 @@ fn no_text(why: &str) -> io::Error {
 }
 
 /// The input as UTF-8 with `\n` at the ends of its lines. What is no text at all may still pass.
-pub(crate) fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
+///
+/// # Errors
+/// See [`decoded`].
+pub fn utf8(input: Input<'_>) -> io::Result<Input<'_>> {
     let (head, mut input) = peek(decoded(input)?)?;
     if head.starts_with(MARK) {
         input.read_exact(&mut [0; MARK.len()])?;

@@ -55,7 +55,7 @@ pub fn micros(text: &str) -> Result<u64, String> {
 }
 
 /// A whole number as programs write it in JSON, where a point is always a decimal one.
-pub(crate) fn whole_literal(text: &str) -> Result<u64, String> {
+pub fn whole_literal(text: &str) -> Result<u64, String> {
     let number = Number::read(text).ok_or_else(|| format!("{text} is not a whole number like 5000000"))?;
     fitting(text, &number, 0)
 }
