@@ -28,7 +28,7 @@ use self::copy::Known;
 pub(crate) use self::{
     change::Target,
     closing::Closing,
-    upkeep::{Migration, follow_shards},
+    upkeep::{WAIT_MAX, follow_shards, repair},
 };
 use super::{Read, ReadError, SHARDS_AT_ONCE, shard_client::ShardClient};
 
@@ -53,7 +53,7 @@ impl Accounts {
         Self { topology, shards, known: RwLock::default() }
     }
 
-    fn directory(&self) -> Arc<Directory> {
+    pub(crate) fn directory(&self) -> Arc<Directory> {
         self.topology.host.directory().borrow().clone()
     }
 

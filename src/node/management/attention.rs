@@ -24,12 +24,11 @@ use andante_campaign::{
     book::CampaignState,
     explain::{
         LostReason,
-        attention::{RECOVERED_FROM, SHORT_BELOW, can_judge, falls_short, is_far_behind},
+        attention::{RECOVERED_FROM, SHORT_BELOW, falls_short, is_far_behind},
         projection::{Basis, Delivery},
     },
     forecast::{Interval, Outlook},
     goal::Goal,
-    pacing::Settings,
 };
 use andante_cluster::ShardId;
 use andante_formats::value::percent;
@@ -39,7 +38,7 @@ use tokio::time::{Duration, Instant};
 
 use super::{
     Campaigns, Diagnoses, ListFilter,
-    cause::{Lag, whole},
+    cause::{Lag, has_run_enough, whole},
     projection::{Progress, in_micros, is_at_cap, most_plays, plays},
     scan::{Scan, phase},
 };
@@ -176,11 +175,6 @@ impl Flags {
 pub(super) fn is_watched(campaign: &CampaignState, now_ms: u64) -> bool {
     matches!(phase(campaign, now_ms), CampaignPhase::Scheduled | CampaignPhase::Running)
         && campaign.spec.goal() != Goal::OptIn
-}
-
-pub(super) fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> bool {
-    let from_ms = Settings::from(campaign).plan_starts_ms();
-    now_ms > from_ms && can_judge(now_ms - from_ms, campaign.spec.end_ms - from_ms, is_urgent)
 }
 
 /// The share of its plan that a campaign has delivered, if it is far behind. Awaited plays count as delivered.

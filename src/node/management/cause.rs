@@ -11,7 +11,7 @@ use andante_base::{
 };
 use andante_campaign::{
     book::CampaignState,
-    explain::{Hindrances, LostReason, Pace},
+    explain::{Hindrances, LostReason, Pace, attention::can_judge},
     forecast::{Limit, Outlook},
     goal::Goal,
     pacing::Settings,
@@ -25,7 +25,6 @@ use andante_rules::{
 
 use super::{
     Campaigns, Diagnoses,
-    attention::has_run_enough,
     projection::{most_plays, paused_ms, plays},
     scan::phase,
 };
@@ -440,4 +439,9 @@ impl Diagnoses {
 /// What a campaign is to deliver in all.
 pub(super) fn whole(campaign: &CampaignState) -> &'static str {
     if campaign.spec.counts_plays { "goal" } else { "budget" }
+}
+
+pub(super) fn has_run_enough(campaign: &CampaignState, is_urgent: bool, now_ms: u64) -> bool {
+    let from_ms = Settings::from(campaign).plan_starts_ms();
+    now_ms > from_ms && can_judge(now_ms - from_ms, campaign.spec.end_ms - from_ms, is_urgent)
 }

@@ -17,7 +17,7 @@ use tokio::{
     time::{Duration, Instant, sleep},
 };
 
-use crate::{Management, requests::error::ApiError};
+use crate::{Management, error::ApiError};
 
 /// The pause after a failed round.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{Management, Read, projection, reads::view_to_wire};
+use super::{ListQuery, Management, Read, peer_read::view_to_wire, projection};
 
 impl Management {
     /// Another node's read, from the shards that this node leads.
@@ -33,7 +33,7 @@ impl Management {
                 response.counts = counts.map(|counts| counts.encode_to_vec());
                 return response;
             }
-            Read::List(list) => &list.shards,
+            Read::List(list) => &Vec::from_iter(list.shards.iter().copied().map(ShardId))[..],
         };
         let mut confirmed = Vec::new();
         for result in join_all(shards.iter().map(|shard| self.shards.confirm(*shard, deadline))).await {
@@ -101,7 +101,8 @@ impl Management {
             }
             Read::Decisions(_) | Read::Counts(_) => Vec::new(),
             Read::List(list) => {
-                let part = self.campaigns.list_here(&confirmed, &list.query).await;
+                let query = ListQuery::from_wire(list.clone());
+                let part = self.campaigns.list_here(&confirmed, &query).await;
                 let gone = confirmed.iter().map(|replica| replica.shard).filter(|shard| !part.shards.contains(shard));
                 response.silent.extend(gone.map(|shard| self.topology.unanswered(shard, String::new())));
                 (response.total, response.totals) = (part.total, part.totals.encode_to_vec());

@@ -1,7 +1,7 @@
 //! Manages campaigns. Any node accepts a request, and passes it to the leaders of the shards that it concerns.
 //!
 //! [`requests`] decides what each call of the API does. It uses the subjects below, which [`Management`] joins. They
-//! reach the shards through the `shard_client`, and `for_peers` answers on the other side.
+//! reach the shards through the `shard_client`, which sends a `peer_read`. `for_peers` answers on the other side.
 //!
 //! - `writes` creates and changes campaigns through the log.
 //! - `reads` answers linearizable reads. It adds an explanation to each campaign.
@@ -16,6 +16,8 @@
 //! - `opt_in_parts` reads and writes the campaigns that carry opt-ins, and `stops` tells them of blocks and suspensions.
 //! - `register` reads and writes the track register, and `restrictions` enforces it in the campaigns that this node leads.
 //! - `chores` runs the leaders' background work, and `stalls` notices when reports have stopped.
+//! - `migration` repairs the accounts after an upgrade or a recovery.
+//! - [`error`] says why a call has no result.
 //! - `backup` reads and restores whole shards.
 
 mod accounts;
@@ -29,14 +31,17 @@ mod checklist;
 mod chores;
 mod counts;
 mod due;
+pub mod error;
 mod feed;
 mod for_peers;
 mod forecast;
 mod histories;
 mod list;
 mod management;
+mod migration;
 mod opt_in_parts;
 mod owner_names;
+mod peer_read;
 mod projection;
 mod reads;
 mod register;
@@ -70,7 +75,8 @@ pub use self::{
     list::{ListPage, ListQuery, Position},
     management::Management,
     opt_in_parts::OptInParts,
-    reads::{Named, Read},
+    peer_read::Read,
+    reads::Named,
     register::{OPTIONAL_WAIT, Register, TrackPage},
     reports::{CampaignView, PacingView},
     shard_client::{SCANS_AT_ONCE, SHARDS_AT_ONCE},

@@ -14,7 +14,7 @@ use tokio::time::{Duration, Instant};
 
 use super::{
     CampaignView, Campaigns, ListFilter, Read, ReadError,
-    reads::view_from_wire,
+    peer_read::view_from_wire,
     scan::{self, Scan, rank},
     shard_client::{RETRY, part_of, pause, unavailable},
 };
@@ -71,9 +71,9 @@ pub struct ListPage {
 
 /// What one node is asked for.
 #[derive(Debug, Clone)]
-pub struct List {
-    pub(super) shards: Vec<ShardId>,
-    pub(super) query: ListQuery,
+struct List {
+    shards: Vec<ShardId>,
+    query: ListQuery,
 }
 
 /// What one node has answered.
@@ -165,7 +165,7 @@ impl Campaigns {
     /// A part of a list from another node.
     async fn list_at(&self, node: NodeId, list: List, until: Instant) -> Part {
         let List { shards, query } = list.clone();
-        let Ok(response) = self.topology.links.read(node, Read::List(list).to_wire(), until).await else {
+        let Ok(response) = self.topology.links.read(node, Read::List(list.to_wire()).to_wire(), until).await else {
             return Part::default();
         };
         let v1::ReadCampaignsResponse { campaigns, ranks, total, totals, silent, .. } = response;
@@ -307,7 +307,7 @@ impl Listed {
     }
 }
 
-impl List {
+impl ListQuery {
     pub(super) fn from_wire(list: v1::ListCampaigns) -> Self {
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
         let filter = ListFilter {
@@ -324,7 +324,7 @@ impl List {
         };
         let after = Position { rank: list.after_rank, name: list.after };
         let limit = list.limit as usize;
-        let query = ListQuery {
+        Self {
             filter,
             after,
             limit,
@@ -333,11 +333,12 @@ impl List {
             descending: list.descending,
             with_totals: list.with_totals,
             may_miss_shards: false,
-        };
-        Self { shards: list.shards.into_iter().map(ShardId).collect(), query }
+        }
     }
+}
 
-    pub(super) fn to_wire(&self) -> v1::ListCampaigns {
+impl List {
+    fn to_wire(&self) -> v1::ListCampaigns {
         let ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, .. } = self.query.clone();
         let (label, label_value) = filter.label.unwrap_or_default();
         v1::ListCampaigns {

@@ -21,10 +21,11 @@ use super::{
     requests::opt_in::follow, shard_client::ShardClient,
 };
 use crate::{
-    accounts::{Closing, Migration, follow_shards},
+    accounts::{Closing, follow_shards},
     attention::Flagger,
     batch::Batches,
     chores::Findings,
+    migration::Migration,
     owner_names::OwnerNames,
     requests::opt_in::paged::Paged,
     restrictions::Enforcer,

@@ -10,7 +10,7 @@ use andante_cluster::ShardId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{Management, OPTIONAL_WAIT, ReadError, requests::error::ApiError, shard_client::part_of};
+use crate::{Management, OPTIONAL_WAIT, ReadError, error::ApiError, shard_client::part_of};
 
 /// The names that the latest search has found. A search reads the whole catalog, which a known name does not need.
 #[derive(Default)]

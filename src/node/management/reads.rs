@@ -7,15 +7,18 @@ use std::{
 };
 
 use andante_actor::{cell::HolderState, shard::Shard};
-use andante_base::{rpc::Pool, work::checkpoint};
+use andante_base::work::checkpoint;
 use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
 use andante_cluster::{ShardId, host::Confirmed};
 use andante_router::peer::v1;
 use futures::{StreamExt as _, future::join_all, stream};
-use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{CampaignView, Campaigns, PacingView, ReadError, list::List, shard_client::part_of};
+use super::{
+    CampaignView, Campaigns, PacingView, ReadError,
+    peer_read::{Read, view_from_wire},
+    shard_client::part_of,
+};
 use crate::reports::explanation;
 
 /// Campaigns read one by one at the same time.
@@ -35,95 +38,6 @@ impl Named {
     pub fn seen_by(self, caller: &proto::Caller) -> Self {
         let is_visible = |view: &CampaignView| view.is_visible_to(caller);
         Self { campaign: self.campaign.filter(is_visible), deleted: self.deleted.filter(is_visible) }
-    }
-}
-
-/// A read, as nodes send it to each other.
-#[derive(Debug, Clone)]
-pub enum Read {
-    /// The campaign with this name.
-    Campaign(String),
-    /// Its pacing.
-    Pacing(String),
-    /// The conditions for its delivery.
-    Checklist(String),
-    /// The lowest budget to which it can be cut.
-    LowestBudget(String),
-    /// A page of campaigns from several shards.
-    List(List),
-    /// A campaign's change log.
-    Changes(v1::ReadChanges),
-    /// The opt-in parts of opt-ins in one shard.
-    OptInParts(v1::ReadOptInParts),
-    /// One shard's part of a report.
-    Report(v1::ReadReport),
-    /// The next rows of one shard's feed.
-    Feed(v1::ReadFeed),
-    /// One shard's part of the track register.
-    Register(v1::ReadRegister),
-    /// The decisions that a node has recorded for a reader.
-    Decisions(v1::TakeDecisions),
-    /// A node's counts for forecasts.
-    Counts(v1::ReadCounts),
-    /// Accounts of one shard.
-    Accounts(v1::ReadAccounts),
-}
-
-impl Read {
-    /// The read that another node asks for, unless its kind is unknown.
-    pub fn from_wire(request: v1::ReadCampaignsRequest) -> Option<Self> {
-        use v1::read_campaigns_request::Read as Wire;
-        Some(match request.read? {
-            Wire::Campaign(name) => Read::Campaign(name),
-            Wire::Pacing(name) => Read::Pacing(name),
-            Wire::Checklist(name) => Read::Checklist(name),
-            Wire::LowestBudget(name) => Read::LowestBudget(name),
-            Wire::Changes(changes) => Read::Changes(changes),
-            Wire::OptInParts(opt_in_parts) => Read::OptInParts(opt_in_parts),
-            Wire::Report(report) => Read::Report(report),
-            Wire::Feed(feed) => Read::Feed(feed),
-            Wire::Register(tracks) => Read::Register(tracks),
-            Wire::Decisions(take) => Read::Decisions(take),
-            Wire::Counts(counts) => Read::Counts(counts),
-            Wire::Accounts(accounts) => Read::Accounts(accounts),
-            Wire::List(list) => Read::List(List::from_wire(list)),
-        })
-    }
-
-    /// The pool in which the read takes its place when another node asks for it.
-    pub fn pool(&self) -> Pool {
-        if matches!(
-            self,
-            Read::List(_)
-                | Read::Report(_)
-                | Read::OptInParts(_)
-                | Read::Counts(_)
-                | Read::Register(v1::ReadRegister { list: Some(_), .. })
-        ) {
-            Pool::PeerScans
-        } else {
-            Pool::PeerReads
-        }
-    }
-
-    pub(super) fn to_wire(&self) -> v1::ReadCampaignsRequest {
-        use v1::read_campaigns_request::Read as Wire;
-        let read = match self {
-            Read::Campaign(name) => Wire::Campaign(name.clone()),
-            Read::Pacing(name) => Wire::Pacing(name.clone()),
-            Read::Checklist(name) => Wire::Checklist(name.clone()),
-            Read::LowestBudget(name) => Wire::LowestBudget(name.clone()),
-            Read::Changes(changes) => Wire::Changes(changes.clone()),
-            Read::OptInParts(opt_in_parts) => Wire::OptInParts(opt_in_parts.clone()),
-            Read::Report(report) => Wire::Report(report.clone()),
-            Read::Feed(feed) => Wire::Feed(feed.clone()),
-            Read::Register(tracks) => Wire::Register(tracks.clone()),
-            Read::Decisions(take) => Wire::Decisions(take.clone()),
-            Read::Counts(counts) => Wire::Counts(counts.clone()),
-            Read::Accounts(accounts) => Wire::Accounts(accounts.clone()),
-            Read::List(list) => Wire::List(list.to_wire()),
-        };
-        v1::ReadCampaignsRequest { read: Some(read) }
     }
 }
 
@@ -290,17 +204,4 @@ impl Campaigns {
         }
         CampaignView { campaign: Arc::new(campaign), open_allowances, explanation, planned_micros, attention }
     }
-}
-
-pub(super) fn view_to_wire(view: CampaignView) -> v1::CampaignView {
-    let CampaignView { campaign, open_allowances, explanation, planned_micros, attention } = view;
-    let attention = attention.map(|attention| attention.encode_to_vec());
-    let campaign = Arc::unwrap_or_clone(campaign);
-    v1::CampaignView { campaign: Some(campaign), open_allowances, explanation, planned_micros, attention }
-}
-
-pub(super) fn view_from_wire(view: v1::CampaignView) -> Option<CampaignView> {
-    let v1::CampaignView { campaign, open_allowances, explanation, planned_micros, attention } = view;
-    let attention = attention.and_then(|bytes| andante_api::v1::Attention::decode(bytes.as_slice()).ok());
-    Some(CampaignView { campaign: Arc::new(campaign?), open_allowances, explanation, planned_micros, attention })
 }

@@ -2,7 +2,7 @@
 //! call and pass it here. `andante-rules` has the pure functions that check a request.
 //!
 //! - [`admission`] prepares every edit of a campaign, and holds it to its owner's terms and credit.
-//! - [`error`] says why a call has no result. Every function here that can fail returns that type.
+//! - `checks` has the checks that many calls begin with.
 //! - The other modules have one subject each.
 
 pub mod accounts;
@@ -10,7 +10,7 @@ pub mod admission;
 pub mod blocked;
 pub mod campaign;
 pub mod changes;
-pub mod error;
+mod checks;
 pub mod feed;
 pub mod forecast;
 pub mod import;

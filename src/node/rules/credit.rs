@@ -17,6 +17,7 @@
 //! limit in one place, which is the decision that a flight and its late window are over. The caller must therefore
 //! pass a time that has not jumped ahead.
 
+use andante_api::v1::OwnerUsage;
 use andante_base::records::{OwnerCount, OwnerRecord};
 use andante_campaign::proto::{Campaign, Exposure, Spec};
 use andante_formats::value::money_text;
@@ -126,7 +127,7 @@ impl Booking<'_> {
                  over, or ask the operator for a higher quota"
             ));
         }
-        let usage = standing::usage(record, &booked, self.default_limit_micros);
+        let usage = owner_usage(record, &booked, self.default_limit_micros);
         match record.limit_in_force(self.default_limit_micros).zip(usage.free_credit_micros) {
             Some((limit_micros, free_micros)) if more.micros > free_micros.max(0) => Err(format!(
                 "this books {}, but the owner {owner:?} has a free credit of {}. That is {}. Lower a budget, end a \
@@ -186,7 +187,7 @@ impl Booking<'_> {
         let mut booked = record.booked();
         booked.unspent_micros = booked.unspent_micros.saturating_sub(rest_micros);
         let after = self.add(record, booked, more).map_err(Shortage::Exceeds)?;
-        let free_micros = standing::usage(record, &after, self.default_limit_micros).free_credit_micros;
+        let free_micros = owner_usage(record, &after, self.default_limit_micros).free_credit_micros;
         let ahead_micros = ahead_micros.min(free_micros.unwrap_or(0).max(0).cast_unsigned() / 2);
         let wanted_micros = more.micros.cast_unsigned() + ahead_micros;
         if !(self.old.is_some() && mutant!(RaiseNotReserved)) {
@@ -210,6 +211,27 @@ fn with_more(count: OwnerCount, micros: u64, campaigns: u64) -> OwnerCount {
         unspent_micros: count.unspent_micros.saturating_add(micros),
         campaigns: count.campaigns.saturating_add(campaigns),
         ..count
+    }
+}
+
+/// Splits what a count has found into the parts of the one sum that gives an owner's free credit.
+pub fn owner_usage(record: &OwnerRecord, count: &OwnerCount, default_limit_micros: Option<i64>) -> OwnerUsage {
+    let spend = count.spend.unwrap_or_default();
+    let booked_micros = record.usage(count).micros;
+    let credit_micros = record.credit_micros(default_limit_micros);
+    let invoiced_micros = spend.micros.saturating_sub(spend.uninvoiced_micros);
+    OwnerUsage {
+        campaigns: count.campaigns,
+        booked_micros: if credit_micros.is_some() {
+            booked_micros.max(0).cast_unsigned()
+        } else {
+            count.unspent_micros
+        },
+        free_credit_micros: credit_micros.map(|credit| credit.saturating_sub(booked_micros)),
+        balance_micros: Some(invoiced_micros.saturating_sub(record.paid_micros)),
+        uninvoiced_micros: spend.uninvoiced_micros,
+        open_budgets_micros: count.unspent_micros,
+        offset_micros: record.ignored_paid_micros.saturating_sub(record.ignored_owed_micros),
     }
 }
 
@@ -284,6 +306,7 @@ impl Credit for OwnerRecord {
 #[cfg(test)]
 mod tests {
     use andante_campaign::{day::DAY_MS, proto::State};
+    use proptest::prelude::*;
 
     use super::*;
     use andante_base::records::OwnerSpend;
@@ -395,5 +418,18 @@ mod tests {
         };
         assert_eq!([NOW_MS, NOW_MS + 1].map(|counted_ms| increase(&new, counted_ms).micros), [10, 80]);
         assert_eq!(increase(&Spec { owner: "south".into(), ..new.clone() }, 0), Usage { micros: 80, campaigns: 1 });
+    }
+
+    proptest! {
+        #[test]
+        fn the_parts_add_up_to_the_free_credit(amounts in prop::array::uniform7(0..1_000_000i64)) {
+            let [limit, paid_micros, ignored_paid_micros, ignored_owed_micros, micros, uninvoiced_micros, open] = amounts;
+            let record = OwnerRecord { paid_micros, ignored_paid_micros, ignored_owed_micros, ..Default::default() };
+            let spend = Some(OwnerSpend { micros, uninvoiced_micros, ..Default::default() });
+            let count = OwnerCount { spend, unspent_micros: open.cast_unsigned(), ..Default::default() };
+            let sum = owner_usage(&record, &count, Some(limit));
+            let used = sum.balance_micros() + sum.uninvoiced_micros + sum.open_budgets_micros.cast_signed();
+            prop_assert_eq!(sum.free_credit_micros, Some(limit - used - sum.offset_micros));
+        }
     }
 }

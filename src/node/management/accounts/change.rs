@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::record_of;
 use crate::{
     Management, ReadError, WriteError,
-    requests::error::ApiError,
+    error::ApiError,
     shard_client::{RETRY, RETRY_AFTER_MS, pause},
 };
 

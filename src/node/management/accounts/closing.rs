@@ -26,7 +26,7 @@ use crate::{
     Management,
     chores::{Chore, cause_of},
     counts::FIRST_DAY,
-    requests::error::ApiError,
+    error::ApiError,
 };
 
 /// The longest wait for a report about all owners.

@@ -28,8 +28,8 @@ use super::{Target, free_plays::with_later_free_plays};
 use crate::{
     Management, ReportError,
     counts::{FIRST_DAY, names_of, owed_micros},
+    error::ApiError,
     reports::report::Report,
-    requests::error::ApiError,
     shard_client::part_of,
 };
 

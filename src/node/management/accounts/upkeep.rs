@@ -1,16 +1,14 @@
 //! The work on accounts that no caller waits for. Every node keeps its copy of them up to date. The leader of the first shard
-//! also moves owners out of the directory, makes the directory follow their suspensions, and resumes a cluster whose recovery
-//! the operator has confirmed.
+//! also moves owners out of the directory, and makes the directory follow their suspensions.
 
-use std::{pin::pin, sync::Arc};
+use std::sync::Arc;
 
 use andante_actor::shard::Role;
 use andante_api::v1::BlockedTrack;
 use andante_base::{
-    blocked::{self, BlockError, SUSPENSION},
+    blocked::{BlockError, SUSPENSION},
     owners::{self, DEFAULTS},
     records::{OwnerRecord, Suspension},
-    work::Job,
 };
 use andante_cluster::ShardId;
 use futures::StreamExt as _;
@@ -19,15 +17,14 @@ use tokio::time::{Duration, Instant, sleep};
 use super::{Accounts, Target};
 use crate::{
     Management, SHARDS_AT_ONCE,
-    chores::{Chore, cause_of},
-    requests::{error::ApiError, resume::resume},
+    error::ApiError,
     shard_client::{ShardClient, unavailable},
 };
 
 /// The pause between two looks at the shards.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The longest wait for a step that concerns one owner or one shard.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(10);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Management {
     /// Makes the directory agree with an owner's suspension.
@@ -50,7 +47,7 @@ impl Management {
         }
     }
 
-    pub(super) fn does_upkeep(&self) -> bool {
+    pub(crate) fn does_upkeep(&self) -> bool {
         let leads =
             |shard: &Arc<andante_actor::shard::Shard>| shard.role() == Role::Leading && !shard.book().is_restoring();
         self.topology.shards.get(ShardId(0)).is_some_and(leads)
@@ -91,36 +88,11 @@ pub(crate) async fn follow_shards(accounts: Arc<Accounts>) {
     }
 }
 
-/// Moves owners out of the directory, and makes the directory follow their suspensions.
-pub(crate) struct Migration {
-    management: Arc<Management>,
-    /// The revision of the directory's records up to which all owners have an account.
-    migrated: Option<u64>,
-}
-
-impl Chore for Migration {
-    const NAME: &str = "account_migration";
-    const WHAT: &str = "bringing the accounts up to date";
-
-    fn new(management: Arc<Management>) -> Self {
-        Self { management, migrated: None }
-    }
-
-    async fn round(&mut self, job: &Arc<Job>) -> Result<(), String> {
-        if !self.management.does_upkeep() {
-            return Ok(());
-        }
-        job.run(pin!(repair_round(&self.management, &mut self.migrated))).await.map_err(cause_of)
-    }
-}
-
-async fn repair_round(management: &Management, migrated: &mut Option<u64>) -> Result<(), ApiError> {
+/// Moves owners out of the directory, and makes the directory follow their suspensions. `migrated` is the revision of the
+/// directory's records up to which all owners have an account.
+pub(crate) async fn repair(management: &Management, migrated: &mut Option<u64>) -> Result<(), ApiError> {
     let accounts = &management.accounts;
     let directory = accounts.directory();
-    if blocked::pause_of(&directory).is_confirmed {
-        // A call that runs out of time is continued in the next round.
-        resume(management, Instant::now() + WAIT_MAX).await?;
-    }
     let revision = Some(owners::revision(&directory));
     let mut moving = management.blocked.suspended_owners(|owner| !accounts.known.read().records.contains_key(owner));
     if *migrated != revision {

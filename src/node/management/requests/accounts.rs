@@ -14,8 +14,8 @@ use andante_router::peer::v1::{Days, ReadReport};
 use andante_rules::{credit::Credit as _, validate::Violations};
 use tokio::time::Instant;
 
-use super::{admission, error::ApiError, owner::cover};
-use crate::{Management, WriteError};
+use super::{admission, owner::cover};
+use crate::{Management, WriteError, error::ApiError};
 
 /// Books an adjustment on an owner's account.
 #[boxed]

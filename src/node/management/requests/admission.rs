@@ -25,8 +25,7 @@ pub(super) use self::{
     booking::{count, recount},
     edit::{Draft, Edit, Verdict, check_editable},
 };
-use super::error::ApiError;
-use crate::{Management, WriteError, batch::Batch, owner_names::Spelling};
+use crate::{Management, WriteError, batch::Batch, error::ApiError, owner_names::Spelling};
 
 pub(super) struct Admission<'a> {
     management: &'a Management,

@@ -4,26 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use andante_api::v1::{self, BlockedTrack};
 use andante_base::{
-    blocked::{BlockError, REASON_BYTES_MAX, SUSPENSION, blocked_tracks_of, owner_blocks_of},
+    blocked::{BlockError, SUSPENSION, blocked_tracks_of, owner_blocks_of},
     owners,
     work::checkpoint,
 };
 use andante_campaign::proto::{RightsNotice, command::Kind};
-use andante_campaign::{
-    proto::Caller,
-    spec::{is_text, wrong_track},
-    token::track_key,
-};
+use andante_campaign::{proto::Caller, spec::wrong_track, token::track_key};
 use andante_cluster::ShardId;
 use andante_macros::boxed;
 use andante_rules::register::is_visible;
 use tokio::time::Instant;
 
-use super::{campaign::check_owner, error::ApiError, owner};
-use crate::{ListFilter, ListQuery, Management, OPTIONAL_WAIT, ReadError, WriteError, shard_client::part_of};
+use super::checks::{check_owner, check_reason, owner_name, read_directory};
+use crate::{ListFilter, ListQuery, Management, OPTIONAL_WAIT, WriteError, error::ApiError, shard_client::part_of};
 
-/// Clients may retry after this time if the directory has no leader.
-const RETRY_AFTER_MS: u64 = 200;
 /// The most blocks that an owner's tokens can make, so that one owner cannot use up the room of all.
 const OWNER_BLOCKS_MAX: usize = 200;
 
@@ -195,20 +189,6 @@ async fn tell_feed(management: &Management, what: &str, block: &BlockedTrack, de
     }
 }
 
-/// Brings this node's copy of the directory up to date.
-pub(super) async fn read_directory(management: &Management, deadline: Instant) -> Result<(), ApiError> {
-    let unavailable = |reason| ReadError::Unavailable { reason, retry_after_ms: RETRY_AFTER_MS };
-    Ok(management.host().read_directory(deadline).await.map_err(|error| unavailable(error.to_string()))?)
-}
-
-/// Checks a required text of a person, such as a reason.
-pub(super) fn check_reason(field: &str, text: &str) -> Result<(), ApiError> {
-    if is_text(text, REASON_BYTES_MAX) {
-        return Ok(());
-    }
-    Err(ApiError::invalid(field, format!("must have 1 to {REASON_BYTES_MAX} bytes and no control characters")))
-}
-
 /// Checks a request, and returns the owners that it concerns. An empty name stands for all campaigns.
 fn check(track_id: &str, owner: &str, caller: &Caller) -> Result<BTreeSet<String>, ApiError> {
     if let Some(why) = wrong_track(track_id) {
@@ -221,7 +201,7 @@ fn check(track_id: &str, owner: &str, caller: &Caller) -> Result<BTreeSet<String
         let names = caller.owners.iter().map(|owner| owners::normal(owner).into_owned());
         return Ok(names.filter(|name| !name.is_empty()).collect());
     }
-    let name = owner::name(owner)?;
+    let name = owner_name(owner)?;
     check_owner("owner", &name, caller).map(|()| [name].into())
 }
 

@@ -17,18 +17,14 @@ use tokio::time::Instant;
 
 use super::{
     admission::{Admission, Draft, Edit, Verdict},
-    changes,
-    error::ApiError,
-    opt_in,
+    changes, opt_in,
     owner::cover,
     page, shown,
 };
-use crate::{CampaignView, ListFilter, ListQuery, Management, WriteError};
+use crate::{CampaignView, ListFilter, ListQuery, Management, WriteError, error::ApiError};
 
 /// Tries of an update without an etag while other changes interfere.
 const UPDATE_TRIES: u32 = 5;
-/// The owners of a token that an error names.
-const OWNERS_NAMED: usize = 3;
 
 /// Creates a campaign.
 #[boxed]
@@ -218,18 +214,6 @@ pub async fn set_state(
             .map_err(|_| WriteError::Unknown)?;
     }
     Ok(view.as_ref().map(|view| shown(management, view)))
-}
-
-/// Refuses an owner that the caller's token is not bound to. The answer is the same whether or not that owner exists.
-pub(super) fn check_owner(field: &str, owner: &str, caller: &Caller) -> Result<(), ApiError> {
-    if caller.covers(owner) {
-        return Ok(());
-    }
-    let owners: Vec<String> = caller.owners.iter().take(OWNERS_NAMED).map(|owner| format!("{owner:?}")).collect();
-    Err(ApiError::invalid(
-        field,
-        format!("must be an owner that the access token is bound to, such as {}", owners.join(" or ")),
-    ))
 }
 
 /// A campaign as it stands now.

@@ -11,8 +11,7 @@ use andante_macros::boxed;
 use andante_rules::{mask, spec, validate};
 use tokio::time::Instant;
 
-use super::error::ApiError;
-use crate::{Management, Named};
+use crate::{Management, Named, error::ApiError};
 
 /// Reads the change log of a campaign.
 #[boxed]

@@ -16,8 +16,7 @@ use andante_router::peer::v1::ReadFeed;
 use futures::{TryFutureExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
-use super::error::ApiError;
-use crate::{Management, SHARDS_AT_ONCE, WriteError, shard_client::ShardClient};
+use crate::{Management, SHARDS_AT_ONCE, WriteError, error::ApiError, shard_client::ShardClient};
 
 /// Deletes a reader in all shards.
 #[boxed]

@@ -17,8 +17,8 @@ use andante_campaign::{
 use andante_rules::register::{Allowed, Lookup};
 use tokio::time::Instant;
 
-use super::{admission::allowed_tracks, error::ApiError};
-use crate::Management;
+use super::admission::allowed_tracks;
+use crate::{Management, error::ApiError};
 
 /// The tracks of one call.
 pub const TRACKS_MAX: usize = 100_000;

@@ -33,9 +33,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     admission::{Admission, Draft, Edit, Verdict, check_editable},
     changes,
+};
+use crate::{
+    CampaignView, Management, Named, ReadError, WriteError,
     error::{ApiError, budget_too_low},
 };
-use crate::{CampaignView, Management, Named, ReadError, WriteError};
 
 /// Records handled together: the new campaigns of a shard are one write, and one confirmation serves all reads of it.
 const TOGETHER: usize = 512;

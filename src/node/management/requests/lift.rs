@@ -8,8 +8,8 @@ use andante_campaign::{
 use andante_macros::boxed;
 use tokio::time::Instant;
 
-use super::{error::ApiError, report};
-use crate::{Management, histories::Lifts};
+use super::report;
+use crate::{Management, error::ApiError, histories::Lifts};
 
 /// Estimates the plays that promotion has added.
 #[boxed]

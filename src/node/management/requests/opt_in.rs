@@ -15,16 +15,16 @@ use andante_macros::boxed;
 use tokio::time::Instant;
 
 use self::paged::Listing;
-use super::{blocked::read_directory, campaign::check_owner, error::ApiError, owner};
-use crate::{Management, selection::Selection};
+use super::checks::{check_owner, owner_name, read_directory};
+use crate::{Management, error::ApiError, selection::Selection};
 
 /// The owner that a call concerns, in its normal form.
 fn owner_of(given: &str, caller: &Caller) -> Result<String, ApiError> {
     let mut bound = caller.owners.iter().map(|owner| owners::normal(owner));
     let only = bound.next().filter(|only| bound.all(|other| other == *only));
     let name = match only {
-        _ if !given.is_empty() => owner::name(given)?,
-        Some(only) => owner::name(&only)?,
+        _ if !given.is_empty() => owner_name(given)?,
+        Some(only) => owner_name(&only)?,
         None => return Err(ApiError::invalid("owner", "is required. Name whose tracks are opted in")),
     };
     check_owner("owner", &name, caller).map(|()| name)

@@ -12,15 +12,15 @@ use andante_api::v1::{self, OwnerTerms};
 use andante_base::{
     blocked::SUSPENSION,
     calendar,
-    owners::{self, DEFAULTS, RecordError},
+    owners::{DEFAULTS, RecordError},
     records::{OwnerRecord, Suspension},
 };
-use andante_campaign::{limits::OWNER_BYTES_MAX, proto::Caller, spec::is_text};
+use andante_campaign::proto::Caller;
 use andante_macros::boxed;
 use andante_rules::{
     account::{Edit, Invalid, payment_key},
-    credit::Credit as _,
-    standing, terms,
+    credit::{Credit as _, owner_usage},
+    terms,
 };
 use tokio::time::Instant;
 
@@ -28,11 +28,10 @@ use self::set_terms::terms_etag;
 pub use self::{add::add, journal::list_journal, known::token_warnings, list::list, set_terms::set_terms};
 use super::{
     admission::{self, record},
-    blocked::{check_reason, read_directory, refusal},
-    campaign::check_owner,
-    error::ApiError,
+    blocked::refusal,
+    checks::{check_owner, check_reason, owner_name, read_directory},
 };
-use crate::{Management, WriteError, accounts::Target};
+use crate::{Management, WriteError, accounts::Target, error::ApiError};
 
 /// The most owners or entries on one page.
 const PAGE_SIZE_MAX: u32 = 1_000;
@@ -45,7 +44,7 @@ pub async fn get(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::GetOwnerResponse, ApiError> {
-    let name = name(&request.owner)?;
+    let name = owner_name(&request.owner)?;
     check_owner("owner", &name, &caller)?;
     read_directory(management, deadline).await?;
     Box::pin(admission::Admission::new(management, &caller).catch_up(&name, deadline)).await?;
@@ -63,7 +62,7 @@ pub async fn get(
 
 async fn usage(management: &Management, name: &str, deadline: Instant) -> Result<v1::OwnerUsage, ApiError> {
     let (record, count) = admission::count(management, name, deadline).await?;
-    Ok(standing::usage(&record, &count, management.default_limit_micros()))
+    Ok(owner_usage(&record, &count, management.default_limit_micros()))
 }
 
 /// Records or corrects a payment once.
@@ -75,7 +74,7 @@ pub async fn record_payment(
     deadline: Instant,
 ) -> Result<v1::RecordPaymentResponse, ApiError> {
     let v1::RecordPaymentRequest { owner, amount_micros: micros, reference, corrects } = request;
-    let name = name(&owner)?;
+    let name = owner_name(&owner)?;
     let by = &caller.author.unwrap_or_default().name;
     check_reason("reference", &reference)?;
     read_directory(management, deadline).await?;
@@ -108,7 +107,7 @@ pub async fn set_suspension(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::SetSuspensionResponse, ApiError> {
-    let name = name(&request.owner)?;
+    let name = owner_name(&request.owner)?;
     let v1::SetSuspensionRequest { suspended, reason, .. } = request;
     let by = &caller.author.unwrap_or_default().name;
     read_directory(management, deadline).await?;
@@ -142,13 +141,6 @@ impl From<RecordError> for ApiError {
             RecordError::Setting(error) => error.into(),
         }
     }
-}
-
-/// The normal form of the name in a request's field `owner`.
-pub(super) fn name(given: &str) -> Result<String, ApiError> {
-    let rule =
-        || ApiError::invalid("owner", format!("must have 1 to {OWNER_BYTES_MAX} bytes and no control characters"));
-    Some(owners::normal(given).into_owned()).filter(|name| is_text(name, OWNER_BYTES_MAX)).ok_or_else(rule)
 }
 
 /// The size that a request gives its page, if any.

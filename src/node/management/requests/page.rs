@@ -8,8 +8,7 @@ use andante_campaign::{
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::error::ApiError;
-use crate::Position;
+use crate::{Position, error::ApiError};
 
 /// The first byte of a token of a list by name. The filter's hash and the last name follow.
 const BY_NAME: u8 = 1;

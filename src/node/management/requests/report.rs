@@ -13,8 +13,7 @@ use futures::{Stream, StreamExt as _, stream};
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::error::ApiError;
-use crate::{Management, ReportError};
+use crate::{Management, ReportError, error::ApiError};
 
 /// The rows of one message. Encoding them takes about as long as one piece of bulk work may.
 const MESSAGE_ROWS: usize = 250;
@@ -149,7 +148,7 @@ pub(super) fn query(request: &v1::GetReportRequest, caller: &Caller, now_ms: u64
     }
     if !owner.is_empty() {
         query.owners = owners::spellings(owner);
-        super::campaign::check_owner("owner", &query.owners[0], caller)?;
+        super::checks::check_owner("owner", &query.owners[0], caller)?;
         query.owners.retain(|owner| caller.covers(owner));
     }
     Ok(query)

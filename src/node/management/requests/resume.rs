@@ -14,13 +14,13 @@ use andante_base::{
 use andante_cluster::directory::MAX_SETTING_BYTES;
 use andante_machine::mutant;
 use andante_macros::boxed;
-use andante_rules::{credit::Credit as _, standing};
+use andante_rules::credit::{Credit as _, owner_usage};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{admission, blocked::read_directory, error::ApiError};
-use crate::Management;
+use super::{admission, checks::read_directory};
+use crate::{Management, error::ApiError};
 
 /// How many owners are counted at once. Each count asks every shard.
 const COUNTED_AT_ONCE: usize = 8;
@@ -80,7 +80,7 @@ async fn is_covered(management: &Management, owner: &str, since_ms: u64, deadlin
     let default_limit_micros = management.default_limit_micros();
     let record = management.current_record(owner, deadline).await?;
     let fits = |count| {
-        let usage = standing::usage(&record, &count, default_limit_micros);
+        let usage = owner_usage(&record, &count, default_limit_micros);
         usage.open_budgets_micros == 0 || usage.free_credit_micros.is_none_or(|free_micros| free_micros >= 0)
     };
     // An earlier call may have counted this owner before it ran out of time.

@@ -7,8 +7,8 @@ use andante_base::{
 };
 use tokio::time::Instant;
 
-use super::{error::ApiError, owner::token_warnings};
-use crate::{Management, owner_names::Spelling};
+use super::owner::token_warnings;
+use crate::{Management, error::ApiError, owner_names::Spelling};
 
 /// Checks the request for a token. Returns the token to create, and the warnings for its creator.
 pub async fn prepare(

@@ -13,8 +13,12 @@ use andante_rules::register::{self, CHANGES_MAX, NAME_BYTES_MAX, READ_MAX, Track
 use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
-use super::{admission::Admission, campaign::check_owner, error::ApiError, owner, stopped};
-use crate::{Management, owner_names::Spelling};
+use super::{
+    admission::Admission,
+    checks::{check_owner, owner_name},
+    stopped,
+};
+use crate::{Management, error::ApiError, owner_names::Spelling};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
 
@@ -71,7 +75,7 @@ pub async fn check(
 ) -> Result<v1::CheckTracksResponse, ApiError> {
     let v1::CheckTracksRequest { owner, track_ids, kept_track_ids: kept } = request;
     check_count("track_ids", track_ids.len(), READ_MAX)?;
-    let owner = owner::name(&owner)?;
+    let owner = owner_name(&owner)?;
     check_owner("owner", &owner, &caller)?;
     let admission = Admission::new(management, &caller);
     let tracks = admission.tracks(&owner, &track_ids, &kept, deadline).await?;
@@ -192,7 +196,7 @@ pub async fn list(
     let owners = if owner.is_empty() {
         caller.owners
     } else {
-        let owner = owner::name(&owner)?;
+        let owner = owner_name(&owner)?;
         check_owner("owner", &owner, &caller).map(|()| vec![owner])?
     };
     let filter = TrackFilter { owners, artist, eligible, search };

@@ -11,7 +11,7 @@ use andante_base::{
 use andante_campaign::proto;
 use andante_cluster::security::ReplacementStep;
 use andante_macros::grpc_service;
-use andante_management::requests::{error::ApiError, tokens};
+use andante_management::{error::ApiError, requests::tokens};
 use tonic::{Request, Response, Status};
 
 use super::call::Api;

@@ -14,7 +14,7 @@ use andante_base::{
     access::{Denied, Person, Role, TokenInfo},
     rpc::Method,
 };
-use andante_management::{ReadError, requests::error::ApiError};
+use andante_management::{ReadError, error::ApiError};
 use futures::{
     Stream, StreamExt as _,
     future::{Either, Ready, pending, ready},

@@ -7,10 +7,7 @@ use andante_base::{backup_records, feature, records::BackupKeys, rpc::Method};
 use andante_campaign::backup::LedgersDigest;
 use andante_cluster::{ShardId, directory::Directory};
 use andante_macros::grpc_service;
-use andante_management::{
-    ShardContent, WriteError,
-    requests::{error::ApiError, resume::resume},
-};
+use andante_management::{ShardContent, WriteError, error::ApiError, requests::resume::resume};
 use andante_router::peer;
 use futures::{
     StreamExt as _,

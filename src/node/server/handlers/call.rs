@@ -20,7 +20,7 @@ use andante_cluster::{
     env::{Clock, Opaque},
     peer::grpc_timeout,
 };
-use andante_management::{Management, WriteError, requests::error::ApiError};
+use andante_management::{Management, WriteError, error::ApiError};
 use futures::{FutureExt as _, TryFutureExt as _};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::{

@@ -16,7 +16,10 @@ use andante_base::{
 };
 use andante_campaign::proto::{self, Caller};
 use andante_macros::grpc_service;
-use andante_management::requests::{accounts, blocked, campaign, changes, error::ApiError, import, lift, report};
+use andante_management::{
+    error::ApiError,
+    requests::{accounts, blocked, campaign, changes, import, lift, report},
+};
 use andante_rules::validate;
 use futures::{
     Stream, StreamExt as _,

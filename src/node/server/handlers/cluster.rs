@@ -8,7 +8,7 @@ use andante_base::{
     settings::{ClusterSetting, ClusterSettings, Value, VersionedSettings},
 };
 use andante_macros::grpc_service;
-use andante_management::requests::{accounts, error::ApiError};
+use andante_management::{error::ApiError, requests::accounts};
 use andante_rules::{
     mask,
     validate::{self, Violations},

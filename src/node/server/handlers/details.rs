@@ -6,7 +6,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use andante_management::requests::error;
+use andante_management::error;
 use http::Response;
 use tonic::Status;
 use tower::{Layer, Service};

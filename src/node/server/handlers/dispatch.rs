@@ -17,7 +17,7 @@ use andante_base::{
     rpc::{Method, Pool},
     work::{Queued, Refused},
 };
-use andante_management::requests::error::ApiError;
+use andante_management::error::ApiError;
 use futures::{
     FutureExt as _,
     future::{BoxFuture, Either},

@@ -10,7 +10,7 @@ use std::{future::Future, sync::Arc};
 
 use andante_api::v1;
 use andante_base::rpc::Method;
-use andante_management::requests::{error::ApiError, feed};
+use andante_management::{error::ApiError, requests::feed};
 use futures::stream::BoxStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use andante_api::v1;
 use andante_base::{rpc::Method, work::Job};
 use andante_macros::grpc_service;
-use andante_management::requests::{
+use andante_management::{
     error::ApiError,
-    forecast::{TRACKS_MAX, campaigns, catalogue},
+    requests::forecast::{TRACKS_MAX, campaigns, catalogue},
 };
 use futures::StreamExt as _;
 use prost::Message;

@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use andante_management::requests::error;
+use andante_management::error;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::Status;
 use tower::{Layer, Service};

@@ -13,7 +13,7 @@ use andante_base::{
     rpc::{Class, Method, Pool},
     work::{Job, Tenant, Workload},
 };
-use andante_management::requests::error::ApiError;
+use andante_management::error::ApiError;
 use bytes::Bytes;
 use futures::{
     FutureExt as _, StreamExt as _,

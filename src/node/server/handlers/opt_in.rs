@@ -5,9 +5,9 @@ use std::sync::Arc;
 use andante_api::v1::{self, SelectionAction};
 use andante_base::{rpc::Method, work::Job};
 use andante_macros::grpc_service;
-use andante_management::requests::{
+use andante_management::{
     error::ApiError,
-    opt_in::{self, change, export, lists},
+    requests::opt_in::{self, change, export, lists},
 };
 use futures::StreamExt as _;
 use tonic::{Request, Response, Status, Streaming};

@@ -6,7 +6,7 @@ use andante_api::{EVENTS_MAX, REVERSAL_REASON_BYTES_MAX, v1};
 use andante_base::rpc::Method;
 use andante_campaign::spec::is_text;
 use andante_macros::grpc_service;
-use andante_management::requests::error::ApiError;
+use andante_management::error::ApiError;
 use tonic::{Request, Response, Status};
 
 use super::{access::book_caller, call::Api, validate_scores};

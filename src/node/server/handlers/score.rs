@@ -12,7 +12,7 @@ use andante_base::{
     rpc::{Method, Pool},
 };
 use andante_campaign::{spec::is_surface, token::surface_hash};
-use andante_management::{ReadError, requests::error::ApiError};
+use andante_management::{ReadError, error::ApiError};
 use andante_router::{
     FinishCall, ScoresCall, SlateCall,
     funnel::{Cause, Surface},

@@ -11,7 +11,7 @@ use andante_base::{
 };
 use andante_campaign::limits::{HOLD_MAX_MS, HOLD_MIN_MS, MICROS_MAX, TRACKS_MAX};
 use andante_macros::grpc_service;
-use andante_management::{WriteError, requests::error::ApiError};
+use andante_management::{WriteError, error::ApiError};
 use tonic::{Request, Response, Status};
 
 use super::call::Api;

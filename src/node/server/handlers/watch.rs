@@ -6,7 +6,8 @@ use andante_api::v1;
 use andante_campaign::proto;
 use andante_management::{
     PacingView,
-    requests::{campaign, error::ApiError, shown},
+    error::ApiError,
+    requests::{campaign, shown},
 };
 use andante_rules::validate;
 use futures::{Stream, stream};

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{Admission, record};
-use crate::{Management, WriteError, accounts::Target, requests::error::ApiError};
+use crate::{Management, WriteError, accounts::Target, error::ApiError};
 
 /// The attempts to reserve for one write. A count, a fence and an advance that falls short take one each.
 const TRIES: u32 = 8;

@@ -16,7 +16,10 @@ use andante_rules::{register::Lookup, review, spec};
 use tokio::time::Instant;
 
 use super::{Admission, tracks::Tracks};
-use crate::requests::{campaign::check_owner, changes, error::ApiError};
+use crate::{
+    error::ApiError,
+    requests::{changes, checks::check_owner},
+};
 
 /// Every campaign on a track bids in each request that has the track. With this many, they take about 2 ms.
 const CAMPAIGNS_ON_A_TRACK_MAX: usize = 1_000;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tonic_types::FieldViolation;
 
 use super::{Admission, allowed_tracks, needs_rights};
-use crate::{OPTIONAL_WAIT, ReadError, requests::error::ApiError};
+use crate::{OPTIONAL_WAIT, ReadError, error::ApiError};
 
 /// The forbidden tracks that a refusal names.
 const NAMED_MAX: usize = 10;

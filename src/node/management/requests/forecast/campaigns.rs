@@ -20,9 +20,9 @@ use tokio::time::{Duration, Instant};
 use super::{Asker, reply};
 use crate::{
     CampaignView, Forecast, Inquiry, Management,
+    error::ApiError,
     requests::{
         admission::{Admission, Draft, Verdict, check_editable},
-        error::ApiError,
         import::given_settings,
     },
     shard_client::part_of,

@@ -20,7 +20,11 @@ use super::{Asker, TRACKS_MAX, reply};
 use crate::{
     Forecast, Inquiry, ListFilter, ListQuery, Management,
     artists::ArtistSearch,
-    requests::{campaign::check_owner, error::ApiError, opt_in::follow::opt_in_part_terms, owner},
+    error::ApiError,
+    requests::{
+        checks::{check_owner, owner_name},
+        opt_in::follow::opt_in_part_terms,
+    },
 };
 
 const PERIOD_DEFAULT_MS: u64 = 30 * DAY_MS;
@@ -195,7 +199,7 @@ fn settings(
 ) -> Result<Spec, ApiError> {
     let mut bound = asker.caller.owners.iter().map(|owner| owners::normal(owner));
     let only = bound.next().filter(|only| bound.all(|other| other == *only));
-    let owner = if given.is_empty() { only.unwrap_or_default().into_owned() } else { owner::name(given)? };
+    let owner = if given.is_empty() { only.unwrap_or_default().into_owned() } else { owner_name(given)? };
     let mut bad = Violations::default();
     let mut check = |field: &str, why: Option<String>| {
         bad.check(why.is_none(), || format!("{prefix}{field}"), || why.clone().unwrap_or_default());

@@ -14,13 +14,14 @@ use tokio::time::Instant;
 
 use super::{
     follow,
-    lists::{self, NO_LIMIT},
+    lists::{self, NO_LIMIT, max_tracks},
     owner_of,
     request::{self, Resolved, Resolver},
 };
 use crate::{
     Management, WriteError,
-    requests::{admission, blocked::read_directory, error::ApiError},
+    error::ApiError,
+    requests::{admission, checks::read_directory},
     selection::{self, Change, NEXT_MONTH, Plan, Room, Selection, THIS_MONTH},
 };
 
@@ -90,13 +91,6 @@ pub(in crate::requests) async fn follow_pause(
     let change = &selection.change_after_pause().await;
     let job = Job { management, caller, owner, change, etag: "", is_limited: false, may_withdraw_most: true, deadline };
     job.make().await.map(drop)
-}
-
-/// The most tracks that a caller may opt in for an owner. Terms limit only the tokens that are bound to owners.
-pub(super) fn max_tracks(management: &Management, caller: &Caller, owner: &str) -> u64 {
-    let terms =
-        admission::terms_of(management, &admission::record(management, owner)).filter(|_| !caller.owners.is_empty());
-    terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
 }
 
 /// Refuses a selection that no owner may have.

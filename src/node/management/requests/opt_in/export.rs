@@ -17,7 +17,7 @@ use super::{
     lists::{PAGE_BYTES, wrong_token},
     owner_of,
 };
-use crate::{Management, requests::error::ApiError};
+use crate::{Management, error::ApiError};
 
 /// The parts of shards that one page reads at most.
 const PAGE_PARTS: usize = 64;

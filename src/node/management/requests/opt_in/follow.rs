@@ -22,7 +22,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::{
     Management, WriteError,
     chores::{Chore, cause_of},
-    requests::{admission, blocked::read_directory, error::ApiError},
+    error::ApiError,
+    requests::{admission, checks::read_directory},
     selection::{self, Change, Room, Selection},
 };
 

@@ -4,16 +4,17 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use andante_api::v1::{self, SelectedArtist, SelectedTrack};
 use andante_base::work::checkpoint;
-use andante_campaign::{proto::Caller, token::track_key};
+use andante_campaign::{limits::OPT_IN_TRACKS_MAX, proto::Caller, token::track_key};
 use andante_formats::value::{clean, fold};
 use andante_macros::boxed;
 use prost::Message as _;
 use tokio::time::Instant;
 
-use super::{change::max_tracks, paged::Listing};
+use super::paged::Listing;
 use crate::{
     Management,
-    requests::error::ApiError,
+    error::ApiError,
+    requests::admission,
     selection::{NEXT_MONTH, OptInPart, Selection, THIS_MONTH},
 };
 
@@ -25,6 +26,13 @@ pub(super) const PAGE_BYTES: usize = 3 << 20;
 const AFTER: &str = "after:";
 
 pub(super) const NO_LIMIT: &str = "opt-ins need a limit on listener cost, and none is set";
+
+/// The most tracks that a caller may opt in for an owner. Terms limit only the tokens that are bound to owners.
+pub(super) fn max_tracks(management: &Management, caller: &Caller, owner: &str) -> u64 {
+    let terms =
+        admission::terms_of(management, &admission::record(management, owner)).filter(|_| !caller.owners.is_empty());
+    terms.map_or(OPT_IN_TRACKS_MAX, |terms| terms.max_opt_in_tracks())
+}
 
 /// Whether any surface has a limit on its listener cost.
 pub(super) fn has_cost_limit(management: &Management) -> bool {

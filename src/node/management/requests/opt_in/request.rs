@@ -19,7 +19,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::{Management, artists::ArtistSearch, requests::error::ApiError, selection::Change};
+use crate::{Management, artists::ArtistSearch, error::ApiError, selection::Change};
 
 /// The artists that a change can name.
 const ARTISTS_MAX: usize = 1_000;

@@ -10,10 +10,14 @@ use andante_rules::{account::Edit, standing::signed_money};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{known, name, read_directory, set_terms, shown};
+use super::{known, set_terms, shown};
 use crate::{
     Management, WriteError,
-    requests::{admission::record, error::ApiError},
+    error::ApiError,
+    requests::{
+        admission::record,
+        checks::{owner_name, read_directory},
+    },
 };
 
 /// Adds an owner.
@@ -24,7 +28,7 @@ pub async fn add(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::AddOwnerResponse, ApiError> {
-    let name = name(&request.owner)?;
+    let name = owner_name(&request.owner)?;
     let roles = Roles::from_iter([Role::Campaign]);
     let new = NewToken { name: token_name(&name), roles, owners: vec![name.clone()], ttl_ms: request.ttl_ms };
     new.check()?;

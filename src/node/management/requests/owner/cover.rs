@@ -3,7 +3,10 @@
 use andante_base::{owners::DEFAULTS, records::OwnerRecord};
 use andante_campaign::proto::{Campaign, Spec};
 use andante_macros::boxed;
-use andante_rules::{credit::Credit as _, standing};
+use andante_rules::{
+    credit::{Credit as _, owner_usage},
+    standing,
+};
 use tokio::time::Instant;
 
 use super::journal;
@@ -42,7 +45,7 @@ pub(in crate::requests) async fn of_former_owner(
     let Ok((_, count)) = admission::count(management, name, part_of(deadline)).await else {
         return Some(unknown(name));
     };
-    let free_micros = standing::usage(&record, &count, default_limit_micros).free_credit_micros();
+    let free_micros = owner_usage(&record, &count, default_limit_micros).free_credit_micros();
     (free_micros < 0).then(|| {
         format!(
             "the former owner {name:?} now has a free credit of {}. Its earlier placements can still bill, so it may be \
@@ -96,7 +99,7 @@ async fn of_owner(
     let Ok((_, count)) = admission::count(management, name, deadline).await else {
         return vec![unknown(name)];
     };
-    let usage = standing::usage(record, &count, default_limit_micros);
+    let usage = owner_usage(record, &count, default_limit_micros);
     let mut warnings = Vec::from_iter(standing::uncovered(name, usage.free_credit_micros(), usage.open_budgets_micros));
     let has_debt = usage.balance_micros() + usage.offset_micros > 0;
     let lacks_payments = async || {

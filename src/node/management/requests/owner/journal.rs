@@ -9,11 +9,15 @@ use andante_macros::boxed;
 use andante_rules::account::{entry_of, lacks_payments_until_ms};
 use tokio::time::Instant;
 
-use super::{PAGE_SIZE_MAX, name, page_size, read_directory};
+use super::{PAGE_SIZE_MAX, page_size};
 use crate::{
     Management,
     counts::names_of,
-    requests::{admission::record, campaign::check_owner, error::ApiError},
+    error::ApiError,
+    requests::{
+        admission::record,
+        checks::{check_owner, owner_name, read_directory},
+    },
 };
 
 /// Lists a page of an owner's journal. A page token is the number of the entries before its page.
@@ -25,7 +29,7 @@ pub async fn list_journal(
     deadline: Instant,
 ) -> Result<v1::ListJournalResponse, ApiError> {
     let is_bound = !caller.owners.is_empty();
-    let name = if request.owner == DEFAULTS && !is_bound { String::new() } else { name(&request.owner)? };
+    let name = if request.owner == DEFAULTS && !is_bound { String::new() } else { owner_name(&request.owner)? };
     check_owner("owner", &name, &caller)?;
     let size = page_size(request.page_size)?.unwrap_or(PAGE_SIZE_MAX as usize);
     let first: usize = match &*request.page_token {

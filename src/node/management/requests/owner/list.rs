@@ -17,10 +17,11 @@ use andante_rules::{
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::Instant;
 
-use super::{described, page_size, read_directory, usage};
+use super::{described, page_size, usage};
 use crate::{
     Management, OPTIONAL_WAIT, SHARDS_AT_ONCE,
-    requests::{admission::record, error::ApiError},
+    error::ApiError,
+    requests::{admission::record, checks::read_directory},
     shard_client::part_of,
 };
 

@@ -21,10 +21,8 @@ use tonic_types::FieldViolation;
 use super::{cover, described};
 use crate::{
     ListFilter, ListQuery, Management,
-    requests::{
-        admission::{allowed_to, needs_rights, record},
-        error::ApiError,
-    },
+    error::ApiError,
+    requests::admission::{allowed_to, needs_rights, record},
 };
 
 /// The campaigns that a response lists as not fitting. The others are only counted.

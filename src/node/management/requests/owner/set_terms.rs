@@ -9,11 +9,16 @@ use prost::Message as _;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{name, read_directory, review, shown};
+use super::{review, shown};
 use crate::{
     Management, WriteError,
     accounts::Target,
-    requests::{admission::record, error::ApiError, opt_in},
+    error::ApiError,
+    requests::{
+        admission::record,
+        checks::{owner_name, read_directory},
+        opt_in,
+    },
 };
 
 /// The attempts to change terms that others are changing too.
@@ -27,7 +32,7 @@ pub async fn set_terms(
     caller: Caller,
     deadline: Instant,
 ) -> Result<v1::SetTermsResponse, ApiError> {
-    let name = if request.owner == DEFAULTS { String::new() } else { name(&request.owner)? };
+    let name = if request.owner == DEFAULTS { String::new() } else { owner_name(&request.owner)? };
     let by = &caller.author.unwrap_or_default().name;
     read_directory(management, deadline).await?;
     management.check_spelling(&name, deadline).await?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1::{self, WatchDecisionsResponse};
 use andante_campaign::limits::FEED_READERS_MAX;
-use andante_management::requests::{error::ApiError, feed::check_name};
+use andante_management::{error::ApiError, requests::feed::check_name};
 use andante_router::peer::v1::TakeDecisions;
 use futures::{Stream, future::join_all};
 use tokio::time::{Duration, Instant, sleep_until};

@@ -3,7 +3,7 @@
 use andante_api::{LOOK_UP_LISTENERS_MAX, v1};
 use andante_base::listener_keys;
 use andante_campaign::token::{listener_hash, pseudonym};
-use andante_management::requests::error::ApiError;
+use andante_management::error::ApiError;
 use tokio::time::Instant;
 
 use crate::handlers::{call::Api, validate_scores::LISTENER_BYTES_MAX};

@@ -4,11 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use andante_api::v1;
 use andante_management::{
-    FeedShard, SHARDS_AT_ONCE, reader_id,
-    requests::{
-        error::ApiError,
-        feed::{by_shard, check_name, check_shard, no_reader, wrong_cursor},
-    },
+    FeedShard, SHARDS_AT_ONCE,
+    error::ApiError,
+    reader_id,
+    requests::feed::{by_shard, check_name, check_shard, no_reader, wrong_cursor},
 };
 use andante_router::peer::v1::ReadFeed;
 use futures::{Stream, future::try_join_all};
