@@ -24,6 +24,7 @@ mod call;
 mod config;
 mod confirmed;
 mod coordinator;
+mod data_dir;
 mod disk;
 mod error;
 mod failover;
@@ -51,6 +52,7 @@ mod start;
 mod table;
 mod upgrade;
 mod vitals;
+mod vitals_table;
 
 use andante_macros::boxed;
 use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
@@ -72,10 +74,9 @@ pub use crate::{
     security::{MutualTls, PeerSecurity},
 };
 pub use answerer::Answerer;
-pub use auto_balance::Balancing;
 pub use backup::{LogPart, LogPosition};
 pub use begin::{Begin, Plan};
-pub use config::{DEFAULT_SHARDS, HostConfig, Identity, MachineFactory, ShardStatus};
+pub use config::{Balancing, DEFAULT_SHARDS, HostConfig, Identity, MachineFactory, ShardStatus};
 pub use confirmed::Confirmed;
 pub use error::{ProposeError, SettingError, StartError};
 pub use gate::MAX_IN_FLIGHT_BYTES;
@@ -87,7 +88,7 @@ pub use standing::Standing;
 pub use upgrade::withheld_level;
 pub use vitals::Shortage;
 
-use self::{group::Group, shared::Shared, start::identity::DataDir};
+use self::{data_dir::DataDir, group::Group, shared::Shared};
 use crate::{
     BUCKETS, GroupId, NodeId, ShardId, bucket_of,
     directory::Directory,

@@ -14,6 +14,7 @@
 mod assign;
 pub mod automatic;
 pub mod balancer;
+mod busiest;
 pub mod check;
 mod draft;
 pub mod execute;

@@ -8,7 +8,8 @@
 //! | `replica` | one group's machine, accessed between two applies |
 //! | [`machine`] | `RaftStateMachine` over a replica, the state store and the snapshot store |
 //! | `snapshot` | building and installing snapshot files |
-//! | `transfers` | keeps the log after a snapshot until the peer that receives it has caught up |
+//! | `group_stores` | the stores and the snapshot permits that all groups share |
+//! | `transfers`, `outgoing` | keep the log after a snapshot until the peer that receives it has caught up |
 //! | `room` | the free space that snapshots need |
 //! | `flush` | the one task per node that makes changed records durable |
 //! | `recovery` | restores a group's state at a start |
@@ -21,9 +22,11 @@
 pub mod codec;
 pub mod config;
 mod flush;
+mod group_stores;
 pub mod log;
 pub mod machine;
 pub mod network;
+mod outgoing;
 pub(crate) mod recovery;
 mod replica;
 pub(crate) mod room;
@@ -32,6 +35,7 @@ mod transfers;
 pub mod types;
 
 pub use flush::Flusher;
+pub use group_stores::{GroupStores, SnapshotPermits};
 pub use recovery::Gap;
 pub use replica::Replica;
-pub use snapshot::{SnapshotData, SnapshotPermits};
+pub use snapshot::SnapshotData;

@@ -22,6 +22,7 @@
 
 mod authority;
 mod client_port;
+mod crypto;
 mod error;
 mod explain;
 mod join;
@@ -39,6 +40,7 @@ mod tls;
 pub use crate::proto::ReplacementStage;
 pub use authority::Authority;
 pub use client_port::{ClientPortCertificate, client_port_certificate};
+pub use crypto::provider;
 pub use error::SecurityError;
 pub use join::connect_for_join;
 pub use join_secrets::{JoinRefused, JoinSecrets};
@@ -47,4 +49,4 @@ pub use keep_fresh::keep_fresh;
 pub use name::Validity;
 pub use node_certificate::{NodeCertificate, NodeKey};
 pub use replacement::{Advance, Authorities, ReplacementStep};
-pub use tls::{MutualTls, PeerSecurity, provider};
+pub use tls::{MutualTls, PeerSecurity};

@@ -4,15 +4,9 @@ use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path, sync::Arc};
 
 use super::{
     EngineLogStore, LogEngineConfig, LogStore, OverflowFolder, SledState, SnapshotFiles, SnapshotStore, StateStore,
-    Stores, overflow::OverflowFiles,
+    Stores, free_space::free_bytes, overflow::OverflowFiles,
 };
 use andante_env::{Blocking, Clock};
-
-/// Free bytes on the disk of a file or directory, without the space that is reserved for root.
-pub(super) fn free_bytes(path: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(path)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
-}
 
 /// Lets no other user read or change the files and directories that this process creates from now on. This protects
 /// a node's data in a directory whose own mode the node cannot change.

@@ -14,6 +14,7 @@
 mod disk;
 mod durable_files;
 mod file_lock;
+mod free_space;
 mod log_engine;
 mod log_op;
 pub mod memory;

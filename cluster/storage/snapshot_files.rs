@@ -16,8 +16,8 @@ use tempfile::NamedTempFile;
 
 use super::{
     LoadedSnapshot, SnapshotInfo, SnapshotInstall, SnapshotReader, SnapshotStore,
-    disk::free_bytes,
     durable_files::{publish, sync_dir},
+    free_space::free_bytes,
     snapshot_format,
 };
 use andante_machine::{GroupId, Record};

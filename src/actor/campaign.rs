@@ -8,11 +8,14 @@ use std::sync::Arc;
 use andante_base::{clock::NodeClock, metrics::Metrics, settings::Settings};
 use andante_campaign::{
     controller::{Controller, Decision},
-    proto::{self, Holder},
+    proto::Holder,
 };
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 
-use super::{executor::Executor, supervisor::ShardMessage};
+use super::{
+    executor::Executor,
+    messages::{ActorRequest, ShardMessage},
+};
 use crate::{
     cell::{Cell, HolderState},
     shard::Shard,
@@ -31,23 +34,6 @@ pub(super) enum CampaignMessage {
     Park,
     /// Panic as a bug would. `andante demo` and tests use this.
     Panic,
-}
-
-/// What an actor asks its supervisor to do.
-#[derive(Debug, Default)]
-pub(crate) struct ActorRequest {
-    /// The epoch of the actor's holder.
-    pub(super) epoch: u64,
-    /// Grants for the next entry, with consecutive numbers.
-    pub(super) grants: Vec<proto::Grant>,
-    pub(super) shrinks: Vec<proto::Shrink>,
-    pub(super) checkpoint: Option<proto::Checkpoint>,
-    /// When to tick the actor again even without traffic, in UTC milliseconds.
-    pub(super) wake_ms: Option<u64>,
-    /// The actor can end, because its campaign has no traffic or was removed.
-    pub(super) idle: bool,
-    /// This is the actor's last request, after which the supervisor stops it.
-    pub(super) last: bool,
 }
 
 /// Arguments of a campaign's actor.

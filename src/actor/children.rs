@@ -11,9 +11,10 @@ use ractor::{Actor, ActorCell, ActorId, ActorRef};
 use super::{
     campaign::{ActorState, CampaignActor, CampaignArgs, CampaignMessage, Start},
     child::Child,
+    messages::ShardMessage,
     quota::Quota,
+    shard_args::ShardArgs,
     supervision::{AfterFailure, Failures},
-    supervisor::{ShardArgs, ShardMessage},
     takeover::{InterimHolder, InterimHolders},
     timer_queue::TimerQueue,
 };

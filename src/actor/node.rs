@@ -12,7 +12,7 @@ use andante_cluster::host::Host;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::time::{Duration, MissedTickBehavior, interval};
 
-use super::supervisor::{ShardArgs, ShardMessage, ShardSupervisor};
+use super::{messages::ShardMessage, shard_args::ShardArgs, supervisor::ShardSupervisor};
 use crate::shard::Shard;
 
 /// With more running actors than this, the shards get their ticks one after the other.

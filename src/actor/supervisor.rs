@@ -9,81 +9,19 @@
 //! | no leader is known | cells issue their remaining tokens for some seconds, and nothing is proposed |
 //! | another node leads | actors end, and the cells keep their allowances as followers |
 
-use std::sync::Arc;
-
-use andante_base::{
-    clock::NodeClock,
-    metrics::Metrics,
-    settings::{Settings, SettingsInForce},
-};
-use andante_campaign::{
-    book::CampaignState,
-    proto::{Grant, Holder},
-};
+use andante_campaign::{book::CampaignState, proto::Grant};
 use andante_cluster::host::{Host, Leadership};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::{sync::watch, task::JoinHandle, time::Duration};
 
 use super::{
-    campaign::ActorRequest,
     children::{Children, Ended},
+    messages::{ActorRequest, EntryOutcome, EntryResult, ShardMessage},
+    shard_args::ShardArgs,
     takeover,
-    tick_proposer::{EntryOutcome, EntryResult, TickProposer},
+    tick_proposer::TickProposer,
 };
-use crate::{
-    cell::HolderState,
-    shard::{Role, Shard},
-};
-
-/// Messages to a shard's supervisor.
-#[derive(Debug)]
-pub(crate) enum ShardMessage {
-    /// The node's tick.
-    Tick,
-    /// A request of a campaign's actor.
-    Request {
-        /// The campaign.
-        key: u64,
-        /// The request.
-        request: Box<ActorRequest>,
-    },
-    /// A tick's entry was applied, or not.
-    EntryDone(EntryResult),
-    /// A closing was applied, or not.
-    Closed {
-        /// The session in which it was proposed.
-        session: u64,
-    },
-    /// The pause after a failed entry is over.
-    Retry,
-    /// The timeout of draining is over.
-    GiveUp,
-    /// The shard's leadership changed.
-    Leadership(Leadership),
-    /// Make a campaign's actor panic; replies with its holder.
-    Crash(u64, RpcReplyPort<Option<Holder>>),
-    /// End all actors and give back their unissued tokens; replies when that is applied.
-    Drain(RpcReplyPort<()>),
-}
-
-/// Arguments of a shard's supervisor.
-#[derive(Clone)]
-pub struct ShardArgs {
-    /// The shard.
-    pub shard: Arc<Shard>,
-    /// Its log.
-    pub host: Arc<Host>,
-    /// Its leadership.
-    pub leadership: watch::Receiver<Leadership>,
-    /// Node time.
-    pub clock: Arc<NodeClock>,
-    /// The node's settings.
-    pub settings: Arc<Settings>,
-    /// The settings on which all nodes agree.
-    pub cluster_settings: SettingsInForce,
-    /// Metrics.
-    pub metrics: Arc<Metrics>,
-}
+use crate::{cell::HolderState, shard::Role};
 
 /// How long draining waits for a leader that applies the shrinks: an election takes a second or two.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

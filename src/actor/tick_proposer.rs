@@ -28,7 +28,10 @@ use prost::Message;
 use ractor::ActorRef;
 use tokio::time::{Duration, Instant};
 
-use super::supervisor::{ShardArgs, ShardMessage};
+use super::{
+    messages::{EntryOutcome, EntryResult, ShardMessage},
+    shard_args::ShardArgs,
+};
 use crate::shard::{Role, Shard, batching::WAIT_MAX_MS};
 
 /// Grants per entry; the rest waits for the next one. This and the limits below keep an entry far under its size limit.
@@ -43,34 +46,6 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 const FORWARD_TRIES: u32 = 3;
 /// After an entry that was not applied.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
-
-/// The outcome of proposing an entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EntryOutcome {
-    /// Applied.
-    Applied,
-    /// Surely not applied.
-    NotApplied,
-    /// Applied or not; it may still be applied.
-    Unknown,
-    /// Surely not applied: the node is stopping.
-    Stopping,
-}
-
-/// The outcome of a tick's entry, with its content.
-#[derive(Debug)]
-pub(crate) struct EntryResult {
-    /// The session in which it was proposed.
-    pub(crate) session: u64,
-    /// Whether it was applied.
-    pub(crate) outcome: EntryOutcome,
-    /// Grants that actors requested.
-    pub(crate) grants: Vec<proto::Grant>,
-    /// Grants for interim holders.
-    pub(crate) interim_grants: Vec<proto::Grant>,
-    /// Shrinks.
-    pub(crate) shrinks: Vec<proto::Shrink>,
-}
 
 /// Removes the first `count` from a map.
 fn take_first<K: Ord + Copy, V>(map: &mut BTreeMap<K, V>, count: usize) -> BTreeMap<K, V> {

@@ -36,6 +36,8 @@
 //! | `backup` | Exports campaigns for a backup and imports them into another cluster. |
 //! | `loss` | Lets a book continue after a restore or a recovery that may lack its last commands. |
 //! | `records`, `restore` | Write the book as records and read it back. |
+//! | `record_keys`, `unsaved` | Name the records, and remember which of them have changed. |
+//! | `refusals` | Builds the replies to refused commands. |
 //! | `campaign`, `stored` | The state of one campaign, and its packed form in memory. |
 //! | `effects` | Tells actors and cells what the latest command changed. |
 //! | `check`, `safe`, `limits` | Check the invariants, the settings and the bounds. |
@@ -94,7 +96,9 @@ pub mod opt_in_parts;
 mod periods;
 pub(crate) mod plan;
 pub mod plays;
+mod record_keys;
 mod records;
+mod refusals;
 mod register;
 mod removed;
 pub mod request;
@@ -107,6 +111,7 @@ mod stored;
 mod tails;
 mod tick;
 mod token_terms;
+mod unsaved;
 pub mod version;
 
 pub(crate) use self::silences::ClosedTokens;
@@ -198,7 +203,7 @@ pub struct Book {
     effects: Effects,
     /// The positions of unpacked campaigns that the next [`Book::pack`] examines.
     pack_candidates: Mutex<BTreeSet<u32>>,
-    changes: records::Changes,
+    changes: unsaved::Changes,
 }
 
 /// An entry in an index of allowances by time.
@@ -253,7 +258,7 @@ impl Book {
             former_tracks: former_tracks::Months::new(),
             effects: Effects::default(),
             pack_candidates: Mutex::default(),
-            changes: records::Changes::new(),
+            changes: unsaved::Changes::new(),
         }
     }
 

@@ -29,11 +29,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     limits::TRACK_BYTES_MAX,
     packed::{Reader, Writer},
-    token::{TokenError, TokenKeys},
+    token::{QUOTE_VERSION, TokenError, TokenKeys},
 };
 
-/// The first byte of a quote. No token begins with it, so a quote can never settle.
-pub const QUOTE_VERSION: u8 = 0x52;
 /// How long a quote can be claimed. Later claims would often find the budget spent.
 pub const QUOTE_LIFE_MS: u64 = 30_000;
 

@@ -46,9 +46,10 @@ use crate::{
     lift::Method,
     limits::ALLOWANCE_TOKENS_MAX,
     packed::{Reader, Writer},
-    quote::QUOTE_VERSION,
 };
 
+/// The first byte of a quote. No token begins with it, so a quote can never settle.
+pub const QUOTE_VERSION: u8 = 0x52;
 /// The length of a token of version 1.
 pub const TOKEN_V1_BYTES: usize = 58;
 /// The length of a token of version 2 or 3.

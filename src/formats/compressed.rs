@@ -4,7 +4,8 @@ use std::io::{self, ErrorKind, Read};
 
 use flate2::read::MultiGzDecoder;
 
-use crate::text::Input;
+/// A stream of bytes.
+pub type Input<'a> = Box<dyn Read + Send + 'a>;
 
 /// A way to compress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 //! - [`name`] compares names.
 
 pub mod compressed;
+mod invisible;
 pub mod name;
 mod number;
 pub mod text;

@@ -1,6 +1,6 @@
 //! Numbers as people write them, exactly: money never passes through a double.
 
-use super::value::clean;
+use super::invisible::clean;
 
 /// What people put between thousands.
 const BETWEEN_THOUSANDS: [char; 6] = [',', '.', ' ', '\'', '’', '_'];

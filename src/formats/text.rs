@@ -11,6 +11,7 @@ use std::{
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
 use crate::compressed::Compression;
+pub use crate::compressed::Input;
 
 /// Longest line of a table or a trace, and longest row of a table: far above a campaign with the most tracks.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
@@ -120,9 +121,6 @@ pub fn next_line(input: &mut impl BufRead) -> io::Result<Option<String>> {
     }
     String::from_utf8(line).map(Some).map_err(|_| no_text(NOT_UTF8))
 }
-
-/// A stream of bytes.
-pub type Input<'a> = Box<dyn Read + Send + 'a>;
 
 fn no_text(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)

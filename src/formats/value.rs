@@ -2,7 +2,11 @@
 
 use unicode_normalization::{UnicodeNormalization as _, char::is_combining_mark};
 
-use super::number::{Misfit, Number};
+pub use super::invisible::clean;
+use super::{
+    invisible::is_mark,
+    number::{Misfit, Number},
+};
 
 /// Decimals of an amount: micros.
 const MONEY_DECIMALS: i64 = 6;
@@ -225,23 +229,6 @@ pub fn percent<const DECIMALS: usize>(share: f64) -> String {
 /// The entries of a list, separated by commas, semicolons or line ends; each as [`clean`] leaves it, none empty.
 pub fn list(text: &str) -> Vec<String> {
     text.split([',', ';', '\n', '\r']).map(clean).filter(|entry| !entry.is_empty()).collect()
-}
-
-/// Text without what can't be seen: spaces and marks around it. Inside, no-break spaces become plain ones, and letters
-/// with accents one character (NFC), whatever keyboard or file system they come from.
-pub fn clean(text: &str) -> String {
-    let text = text.trim_matches(|c: char| c.is_whitespace() || is_mark(c));
-    if text.is_ascii() {
-        return text.to_owned();
-    }
-    // Joiners inside belong to emoji and some scripts.
-    let seen = text.nfc().filter(|c| !matches!(c, '\u{200b}' | '\u{2060}' | '\u{feff}'));
-    seen.map(|c| if matches!(c, '\u{a0}' | '\u{2007}' | '\u{2009}' | '\u{202f}') { ' ' } else { c }).collect()
-}
-
-/// Marks without a width: joiners, directions of writing, byte-order marks.
-fn is_mark(c: char) -> bool {
-    matches!(c, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}' | '\u{feff}')
 }
 
 /// The number times ten to the power of `places`.

@@ -5,9 +5,10 @@
 //! - A node starts its tasks through `cluster/src/tasks.rs`, which supervises them.
 //! - The modules of a crate import only those of lower layers, so that there are no circles between folders.
 //! - The client and the exporter build without the server.
-//! - No modules of the router, the command line, the console or the simulation import each other, at any depth.
+//! - The modules of a crate do not import each other in a circle, at any depth. `circles` has the exceptions.
 
 mod bindings;
+mod circles;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -249,48 +250,6 @@ fn modules_import_only_lower_layers() {
         }
     }
     assert!(found.is_empty(), "\n{}", found.join("\n"));
-}
-
-#[test]
-fn no_modules_of_the_command_line_import_each_other() {
-    ["src/ui/cli", "src/ui/console", "src/ui/shared"].into_iter().for_each(assert_no_cycles);
-}
-
-#[test]
-fn no_modules_of_the_router_import_each_other() {
-    assert_no_cycles("src/router");
-}
-
-#[test]
-fn no_modules_of_the_simulation_import_each_other() {
-    assert_no_cycles("chaos/src");
-}
-
-fn assert_no_cycles(folder: &str) {
-    let folder = root().join(folder);
-    let mut files = Vec::new();
-    sources(&folder, &mut files);
-    // An import counts for the two modules at which the paths of the importer and the imported item part.
-    let mut imports = BTreeSet::new();
-    for file in files {
-        let name = file.strip_prefix(&folder).expect("below the folder").with_extension("");
-        let module: Vec<&str> = name.iter().filter_map(|part| part.to_str()).collect();
-        let code = without_tests_and_comments(&fs::read_to_string(&file).expect("a source is readable"));
-        for used in used_paths(&module, &code) {
-            if let Some(at) = module.iter().zip(&used).position(|(own, used)| own != used) {
-                imports.insert((module[..=at].join("::"), used[..=at].join("::")));
-            }
-        }
-    }
-    assert!(imports.len() > 10, "the sources moved: {imports:?}");
-    // An import is not part of a cycle if its target imports nothing or nothing imports its source.
-    let is_loose = |(from, to): &&(String, String), all: &BTreeSet<(String, String)>| {
-        !all.iter().any(|other| other.0 == *to) || !all.iter().any(|other| other.1 == *from)
-    };
-    while let Some(loose) = imports.iter().find(|import| is_loose(import, &imports)).cloned() {
-        imports.remove(&loose);
-    }
-    assert!(imports.is_empty(), "these imports form cycles: {imports:?}");
 }
 
 #[test]

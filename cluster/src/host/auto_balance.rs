@@ -1,11 +1,12 @@
 //! Runs the [balancer](crate::placement::balancer) while this node leads the directory.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
 use super::{
     Host, Leadership,
+    config::Balancing,
     operations::note_sizes,
     report::{load_of, reports},
     shared::Shared,
@@ -25,15 +26,6 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// A replica that has not answered its leader for longer is not working.
 const REPLY_WITHIN_MS: u64 = 3_000;
-
-/// How the operator wants the cluster to be balanced.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Balancing {
-    /// How long an imbalance must last until the cluster rebalances itself. With `None` it never does.
-    pub after: Option<Duration>,
-    /// The zones in which plans put the leaders, where a shard has a replica there.
-    pub leader_zones: BTreeSet<String>,
-}
 
 impl Host {
     /// Sets how the cluster is balanced. Every node needs the same value, because each can plan or lead the directory.

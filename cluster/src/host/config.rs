@@ -1,6 +1,6 @@
 //! The configuration of a host, and what it reports about itself.
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use super::group::Leadership;
 use crate::{Machine, NodeId, ShardId, peer::Join};
@@ -13,6 +13,15 @@ pub type MachineFactory = Arc<dyn Fn(ShardId) -> Box<dyn Machine> + Send + Sync>
 /// Default number of shards of a new cluster: enough to use all cores of a node and to spread over a few nodes, few
 /// enough to be cheap.
 pub const DEFAULT_SHARDS: u32 = 16;
+
+/// How the operator wants the cluster to be balanced.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Balancing {
+    /// How long an imbalance must last until the cluster rebalances itself. With `None` it never does.
+    pub after: Option<Duration>,
+    /// The zones in which plans put the leaders, where a shard has a replica there.
+    pub leader_zones: BTreeSet<String>,
+}
 
 /// The configuration of a node.
 #[derive(Debug, Clone)]

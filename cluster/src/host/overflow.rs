@@ -6,11 +6,10 @@
 
 mod decide;
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use andante_macros::boxed;
 use futures::future::join_all;
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
@@ -34,9 +33,6 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest answer. It ends with one chunk beyond the size of a file, and a row can be as large as its command.
 const ANSWER_BYTES_MAX: usize = 4 * MAX_COMMAND_BYTES;
-
-/// For each shard, the positions that no replica had when all of them last answered.
-pub(super) type LostRows = Mutex<BTreeMap<ShardId, Vec<Range<u64>>>>;
 
 /// The result of [`Host::read_overflow`].
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,9 +5,9 @@ use std::{io, path::Path};
 
 use super::{
     config::MachineFactory,
+    data_dir::STATE_DIR,
     error::StartError,
     offline::{ReplayLimit, StoppedStores},
-    start::stores::STATE_DIR,
 };
 use crate::{
     GroupId, Machine, ShardId,

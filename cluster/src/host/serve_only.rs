@@ -10,12 +10,9 @@ use tokio::time::Instant;
 use super::{
     Host, Standing,
     config::HostConfig,
+    data_dir::{DataDir, LOG_DIR, SNAPSHOT_DIR, STATE_DIR, joining_identity},
     error::StartError,
     shared::Shared,
-    start::{
-        identity::{DataDir, joining_identity},
-        stores::{LOG_DIR, SNAPSHOT_DIR, STATE_DIR},
-    },
 };
 use crate::{
     NodeId,

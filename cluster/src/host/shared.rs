@@ -1,7 +1,8 @@
 //! What all parts of a host share.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -15,24 +16,22 @@ use tokio::sync::watch;
 
 use super::{
     answerer::Answerer,
-    auto_balance::Balancing,
-    config::MachineFactory,
+    config::{Balancing, MachineFactory},
     disk::DiskGuard,
     gate::Gate,
     group::leaders::LeaderTable,
     meter::Meter,
-    overflow::LostRows,
     size::Sizes,
     standing::{Standing, StandingCell},
     table::GroupTable,
-    vitals::VitalsTable,
+    vitals_table::VitalsTable,
 };
 use crate::{
-    GroupId, NodeId,
+    GroupId, NodeId, ShardId,
     directory::{Directory, NodeInfo},
     env::Env,
     peer::Peers,
-    raft::{log::GroupLog, machine::GroupStores, network::Transport, types::Member},
+    raft::{GroupStores, log::GroupLog, network::Transport, types::Member},
     storage::LogStore,
 };
 
@@ -77,8 +76,8 @@ pub(super) struct Shared {
     pub(super) meter: Meter,
     /// The sizes of the replicas here.
     pub(super) sizes: Arc<Sizes>,
-    /// The dropped rows that no replica has.
-    pub(super) lost_rows: LostRows,
+    /// For each shard, the positions of the dropped rows that no replica had when all of them last answered.
+    pub(super) lost_rows: Mutex<BTreeMap<ShardId, Vec<Range<u64>>>>,
     /// Watches the free space of this node's disk.
     pub(super) disk: Arc<DiskGuard>,
     /// What decides whether this node and its peers are fit to lead.

@@ -2,7 +2,6 @@
 
 pub(super) mod fence;
 mod form;
-pub(super) mod identity;
 mod join;
 pub(super) mod stores;
 mod take_over;
@@ -23,7 +22,6 @@ use tonic::service::Routes;
 use self::{
     fence::Fence,
     form::{await_membership, form},
-    identity::{DataDir, format_of},
     stores::{OpenStores, Restored, boot, open_overflow, open_stores, restore_records},
 };
 use super::{
@@ -33,6 +31,7 @@ use super::{
     balance::balance,
     config::{HostConfig, Identity, MachineFactory},
     coordinator::coordinate,
+    data_dir::{DataDir, format_of},
     disk::DiskGuard,
     error::StartError,
     gate::Gate,
@@ -50,7 +49,8 @@ use super::{
     standing::StandingCell,
     table::GroupTable,
     upgrade::{follow_finalized, level_at_start, obey_hold, record_hold},
-    vitals::{self, VitalsTable},
+    vitals,
+    vitals_table::VitalsTable,
 };
 use crate::{
     GroupId, Machine, ShardId,

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Host, ProposeError, SettingError,
+    data_dir::{format_of, write_identity},
     shared::Shared,
-    start::identity::{format_of, write_identity},
 };
 use crate::{
     directory::Directory,

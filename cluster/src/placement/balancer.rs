@@ -8,10 +8,11 @@ use std::{collections::VecDeque, time::Duration};
 
 use super::{
     automatic::{REBALANCE_STEP_TIMEOUT_MS, begin},
+    busiest::Busiest,
     check::check,
     observed::{Load, Loads, Observation, PlanInput},
     plan::{FOR_WORK, FOR_ZONES, Goal, Step, plan},
-    work::{Busiest, COPY_GAIN_PERCENT},
+    work::COPY_GAIN_PERCENT,
 };
 use crate::{
     ShardId,

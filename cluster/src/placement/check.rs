@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
+    busiest::WORK_LEAST,
     observed::{Observation, PlanInput},
     plan::{Goal, Step},
-    work::WORK_LEAST,
 };
 use crate::{
     NodeId, ShardId,

@@ -6,9 +6,9 @@ use std::{
 };
 
 use super::{
+    busiest::Busiest,
     observed::{Place, PlanInput},
     ranking::{Rank, neighbours},
-    work::Busiest,
 };
 use crate::{
     NodeId, ShardId,
@@ -342,6 +342,38 @@ impl<'a> Draft<'a> {
             }
         }
         None
+    }
+
+    pub(super) fn work_of(&self, shard: ShardId) -> u64 {
+        self.work.get(&shard).copied().unwrap_or(0)
+    }
+
+    /// The nodes that may be a shard's preferred leader. They are in a preferred zone if the shard has a replica there.
+    pub(super) fn choices(&self, shard: ShardId) -> Vec<NodeId> {
+        let target = &self.targets[&shard];
+        let is_fixed = self.stuck.contains(&shard) || self.is_pair(target);
+        let is_fit = |node: &NodeId| self.nodes[node].leads && self.nodes[node].unfit.is_none();
+        let can_lead = |node: &NodeId| target.first() == Some(node) || !is_fixed && is_fit(node);
+        let mut able: Vec<NodeId> = target.iter().copied().filter(can_lead).collect();
+        if able.iter().any(|node| self.nodes[node].is_preferred) {
+            able.retain(|node| self.nodes[node].is_preferred);
+        }
+        able
+    }
+
+    /// The work of each node that leads a shard or could lead one.
+    pub(super) fn work_of_nodes(&self) -> BTreeMap<NodeId, u64> {
+        if self.work.is_empty() {
+            return self.nodes.keys().map(|node| (*node, 0)).collect();
+        }
+        let able = self.targets.keys().flat_map(|shard| self.choices(*shard));
+        let mut sums: BTreeMap<NodeId, u64> = able.map(|node| (node, 0)).collect();
+        for (shard, target) in &self.targets {
+            if let Some(first) = target.first() {
+                *sums.entry(*first).or_default() += self.work_of(*shard);
+            }
+        }
+        sums
     }
 }
 

@@ -3,22 +3,18 @@
 //! A transfer of a leadership copies nothing, so transfers come first. They may leave the nodes with different numbers
 //! of leaderships. Replicas move only if busy shards share so many nodes that transfers are not enough.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
+pub use super::busiest::Busiest;
 use super::{
     assign::{Job, assign},
+    busiest::WORK_LEAST,
     draft::Draft,
     load::BYTES_LEAST,
     observed::{Loads, PlanInput},
 };
 use crate::{NodeId, ShardId};
 
-/// A node is too busy if its work is this far above the mean, in percent and per second.
-const TOO_BUSY_PERCENT: u64 = 20;
-pub(super) const WORK_LEAST: u64 = 100;
 /// Transfers must take this share of the busiest node's work away, in percent.
 const TRANSFER_GAIN_PERCENT: u64 = 2;
 /// Copies must take this share of the mean away from the busiest node, in percent.
@@ -26,49 +22,12 @@ pub(super) const COPY_GAIN_PERCENT: u64 = 10;
 /// A shard counts as idle if it has less work than the mean of the nodes divided by this.
 const IDLE_DIVISOR: u64 = 1_000;
 
-/// The preferred leader with the most work.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Busiest {
-    /// The node.
-    pub node: NodeId,
-    /// Its work per second.
-    pub work: u64,
-    /// The mean of all nodes that could lead a shard.
-    pub mean: u64,
-}
-
 impl Busiest {
     /// The busiest node of a cluster. It has no work while the load of a shard is unknown.
     pub fn of(observed: &PlanInput) -> Self {
         let mut draft = Draft::new(observed);
         draft.weigh(&observed.loads);
         draft.busiest()
-    }
-
-    /// The busiest of the nodes with this work.
-    pub fn among(sums: &BTreeMap<NodeId, u64>) -> Self {
-        let mean = sums.values().sum::<u64>() / sums.len().max(1) as u64;
-        let most = sums.iter().max_by_key(|(node, work)| (**work, Reverse(**node)));
-        most.map(|(&node, &work)| Self { node, work, mean }).unwrap_or_default()
-    }
-
-    fn margin(&self) -> u64 {
-        (self.mean * TOO_BUSY_PERCENT / 100).max(WORK_LEAST)
-    }
-
-    /// The most work that a plan accepts on one node.
-    pub fn limit(&self) -> u64 {
-        self.mean + self.margin()
-    }
-
-    /// Whether a plan tries to relieve it.
-    pub fn is_too_busy(&self) -> bool {
-        self.work > self.limit()
-    }
-
-    /// The work that a plan aims at. It is well below the limit, so that noise does not call for another plan.
-    pub(super) fn aim(&self) -> u64 {
-        self.mean + self.margin() / 2
     }
 }
 
@@ -82,38 +41,6 @@ impl Draft<'_> {
         work.retain(|_, work| *work >= idle.max(1));
         self.work = work;
         true
-    }
-
-    pub(super) fn work_of(&self, shard: ShardId) -> u64 {
-        self.work.get(&shard).copied().unwrap_or(0)
-    }
-
-    /// The nodes that may be a shard's preferred leader. They are in a preferred zone if the shard has a replica there.
-    pub(super) fn choices(&self, shard: ShardId) -> Vec<NodeId> {
-        let target = &self.targets[&shard];
-        let is_fixed = self.stuck.contains(&shard) || self.is_pair(target);
-        let is_fit = |node: &NodeId| self.nodes[node].leads && self.nodes[node].unfit.is_none();
-        let can_lead = |node: &NodeId| target.first() == Some(node) || !is_fixed && is_fit(node);
-        let mut able: Vec<NodeId> = target.iter().copied().filter(can_lead).collect();
-        if able.iter().any(|node| self.nodes[node].is_preferred) {
-            able.retain(|node| self.nodes[node].is_preferred);
-        }
-        able
-    }
-
-    /// The work of each node that leads a shard or could lead one.
-    pub(super) fn work_of_nodes(&self) -> BTreeMap<NodeId, u64> {
-        if self.work.is_empty() {
-            return self.nodes.keys().map(|node| (*node, 0)).collect();
-        }
-        let able = self.targets.keys().flat_map(|shard| self.choices(*shard));
-        let mut sums: BTreeMap<NodeId, u64> = able.map(|node| (node, 0)).collect();
-        for (shard, target) in &self.targets {
-            if let Some(first) = target.first() {
-                *sums.entry(*first).or_default() += self.work_of(*shard);
-            }
-        }
-        sums
     }
 
     pub(super) fn busiest(&self) -> Busiest {

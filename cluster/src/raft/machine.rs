@@ -9,32 +9,14 @@ use openraft::{
 };
 
 use super::{
-    flush::Flusher,
+    group_stores::GroupStores,
     replica::Replica,
-    snapshot::{self, SnapshotBuilder, SnapshotData, SnapshotPermits},
+    snapshot::{self, SnapshotBuilder, SnapshotData},
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
-};
-use crate::{
-    env::Blocking,
-    storage::{SnapshotStore, StateStore},
 };
 
 /// After this many bytes of commands, other tasks get their turn. Applying them takes about a quarter of a millisecond.
 const YIELD_AFTER_BYTES: u64 = 4 << 10;
-
-/// What all groups of a node share.
-pub struct GroupStores {
-    /// Records.
-    pub state: Arc<dyn StateStore>,
-    /// Snapshot files.
-    pub snapshots: Arc<dyn SnapshotStore>,
-    /// Threads for work that blocks.
-    pub blocking: Arc<dyn Blocking>,
-    /// Makes changed records durable.
-    pub flusher: Arc<Flusher>,
-    /// Admits snapshot builds.
-    pub permits: SnapshotPermits,
-}
 
 /// One group's state machine, as openraft drives it.
 pub struct GroupMachine {

@@ -5,21 +5,17 @@
 //! knows of a new snapshot, even the part that a peer needs after the one that it is receiving. A build therefore ends
 //! only after such transfers.
 
-use std::{collections::BTreeSet, fmt, io, sync::Arc, time::Duration};
+use std::{fmt, io, sync::Arc, time::Duration};
 
 use openraft::RaftSnapshotBuilder;
-use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::sleep,
-};
+use tokio::time::sleep;
 
 use super::{
     codec::{self, Applied},
-    machine::GroupStores,
+    group_stores::GroupStores,
+    outgoing::Transfer,
     replica::{Replica, View},
     room,
-    transfers::Transfer,
     types::{Snapshot, SnapshotMeta, TypeConfig},
 };
 use crate::{
@@ -27,9 +23,6 @@ use crate::{
     env::Backoff,
     storage::{SnapshotInstall, SnapshotReader, SnapshotStore},
 };
-
-/// Snapshots built at once on a node: each uses the disk at full speed, and the log shares it.
-const CONCURRENT_BUILDS: usize = 1;
 
 /// Waits before a snapshot that could not be written is tried again: space comes free when somebody makes some.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
@@ -42,55 +35,6 @@ const RECORD_OVERHEAD_BYTES: usize = 16;
 
 /// Bytes copied in one go from one snapshot file to another.
 const COPY_BYTES: usize = 1 << 20;
-
-/// Admits snapshot builds of all groups of a node, in the order in which they are due.
-#[derive(Debug, Clone)]
-pub struct SnapshotPermits(Arc<Admission>);
-
-#[derive(Debug)]
-struct Admission {
-    builds: Arc<Semaphore>,
-    /// Groups whose logs are long, but have too few entries for openraft.
-    deferred: Mutex<BTreeSet<GroupId>>,
-    added: Notify,
-}
-
-impl Default for SnapshotPermits {
-    fn default() -> Self {
-        let builds = Arc::new(Semaphore::new(CONCURRENT_BUILDS));
-        Self(Arc::new(Admission { builds, deferred: Mutex::default(), added: Notify::new() }))
-    }
-}
-
-impl SnapshotPermits {
-    /// Waits for a permit; fails once closed.
-    async fn acquire(&self) -> io::Result<OwnedSemaphorePermit> {
-        self.0.builds.clone().acquire_owned().await.map_err(|_| io::Error::other("the node is stopping"))
-    }
-
-    /// A group needs a snapshot that openraft would defer.
-    pub(super) fn defer(&self, group: GroupId) {
-        self.0.deferred.lock().insert(group);
-        self.0.added.notify_one();
-    }
-
-    /// Waits for a group that needs a snapshot although openraft defers it: openraft counts the entries of a log, and a
-    /// few large ones can fill a disk.
-    pub async fn next_deferred(&self) -> GroupId {
-        loop {
-            if let Some(group) = self.0.deferred.lock().pop_first() {
-                return group;
-            }
-            self.0.added.notified().await;
-        }
-    }
-
-    /// Admits no more builds and waits for those that run. Flushing has stopped, which ends those that wait.
-    pub async fn close(&self) {
-        let _all = self.0.builds.acquire_many(CONCURRENT_BUILDS as u32).await;
-        self.0.builds.close();
-    }
-}
 
 /// A snapshot's raw file.
 pub enum SnapshotData {
@@ -328,6 +272,9 @@ fn copy(from: &dyn SnapshotReader, to: &dyn SnapshotStore, group: GroupId) -> io
 mod tests {
     use std::sync::mpsc;
 
+    use parking_lot::Mutex;
+    use tokio::sync::Notify;
+
     use super::*;
     use crate::{
         directory::DirectoryMachine,
@@ -351,7 +298,7 @@ mod tests {
         let (machine, _) = DirectoryMachine::new();
         let replica = flusher.add(group, Box::new(machine), Applied::default(), FlushGate::new(None));
         let snapshots = Arc::new(memory.snapshots.open());
-        let permits = SnapshotPermits::default();
+        let permits = Default::default();
         (replica, Arc::new(GroupStores { state, snapshots, blocking, flusher, permits }))
     }
 

@@ -1,21 +1,10 @@
 //! The snapshots of a group that are on their way to peers. A peer continues with the log after its snapshot, so that
 //! this part of the log is kept until then, within limits.
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use super::replica::Replica;
-use crate::storage::{SnapshotInfo, SnapshotReader};
 
 /// Entries that are kept for a peer: the log store needs 48 bytes of memory for each.
 const MAX_ENTRIES: u64 = 1 << 20;
@@ -34,11 +23,11 @@ pub(super) struct Position {
 }
 
 #[derive(Debug)]
-struct Sent {
+pub(super) struct Sent {
     id: u64,
     /// Where the peer continues; `None` while the snapshot is being opened.
-    from: Option<Position>,
-    ended: Option<Instant>,
+    pub(super) from: Option<Position>,
+    pub(super) ended: Option<Instant>,
     /// The log after it is no longer kept.
     given_up: bool,
 }
@@ -52,8 +41,8 @@ impl Sent {
         self.from.is_none_or(|from| from.index < index)
     }
 
-    /// See [`SnapshotReader::staleness`].
-    fn staleness(&self, applied: Position) -> f64 {
+    /// See [`SnapshotReader::staleness`](crate::storage::SnapshotReader::staleness).
+    pub(super) fn staleness(&self, applied: Position) -> f64 {
         match self.from {
             _ if self.given_up => 1.0,
             None => 0.0,
@@ -77,7 +66,7 @@ struct State {
 }
 
 impl Transfers {
-    fn begin(&self) -> u64 {
+    pub(super) fn begin(&self) -> u64 {
         let mut state = self.0.lock();
         let now = Instant::now();
         state.sent.retain(|sent| !sent.is_over(now));
@@ -87,11 +76,11 @@ impl Transfers {
         id
     }
 
-    fn with<T>(&self, id: u64, change: impl FnOnce(&mut Sent) -> T) -> Option<T> {
+    pub(super) fn with<T>(&self, id: u64, change: impl FnOnce(&mut Sent) -> T) -> Option<T> {
         self.0.lock().sent.iter_mut().find(|sent| sent.id == id).map(change)
     }
 
-    fn remove(&self, id: u64) {
+    pub(super) fn remove(&self, id: u64) {
         self.0.lock().sent.retain(|sent| sent.id != id);
     }
 
@@ -105,60 +94,6 @@ impl Transfers {
             sent.given_up |= !room || sent.staleness(applied) >= 1.0;
         }
         state.sent.iter().any(|sent| sent.is_before(index) && !sent.given_up)
-    }
-}
-
-/// A transfer, from before its snapshot is opened until the peer has installed it.
-pub(super) struct Transfer {
-    replica: Arc<Replica>,
-    id: u64,
-    /// Whether anything was sent.
-    was_read: AtomicBool,
-}
-
-impl Transfer {
-    pub(super) fn begin(replica: Arc<Replica>) -> Self {
-        let id = replica.transfers.begin();
-        Self { replica, id, was_read: AtomicBool::new(false) }
-    }
-
-    /// The opened snapshot, whose last entry has this index. The transfer ends when it is dropped.
-    pub(super) fn of(self, reader: Arc<dyn SnapshotReader>, index: u64) -> Arc<dyn SnapshotReader> {
-        let from = Position { index, bytes: self.replica.position().bytes };
-        self.replica.transfers.with(self.id, |sent| sent.from = Some(from));
-        Arc::new(Outgoing { reader, transfer: self })
-    }
-}
-
-impl Drop for Transfer {
-    fn drop(&mut self) {
-        if self.was_read.load(Ordering::Relaxed) {
-            self.replica.transfers.with(self.id, |sent| sent.ended = Some(Instant::now()));
-        } else {
-            self.replica.transfers.remove(self.id);
-        }
-    }
-}
-
-struct Outgoing {
-    reader: Arc<dyn SnapshotReader>,
-    transfer: Transfer,
-}
-
-impl SnapshotReader for Outgoing {
-    fn info(&self) -> &SnapshotInfo {
-        self.reader.info()
-    }
-
-    fn read_chunk(&self, offset_bytes: u64, max_bytes: usize) -> io::Result<Bytes> {
-        self.transfer.was_read.store(true, Ordering::Relaxed);
-        self.reader.read_chunk(offset_bytes, max_bytes)
-    }
-
-    fn staleness(&self) -> f64 {
-        let Transfer { replica, id, .. } = &self.transfer;
-        let applied = replica.position();
-        replica.transfers.with(*id, |sent| sent.staleness(applied)).unwrap_or(0.0)
     }
 }
 

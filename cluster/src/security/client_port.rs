@@ -11,9 +11,9 @@ use rustls::{
 use super::{
     Authority, NodeKey, SecurityError,
     authority::dns_name,
+    crypto::provider,
     name::{Contents, parse_node_name},
     node_certificate::renew_at_ms,
-    tls::provider,
 };
 
 /// Names in every certificate.

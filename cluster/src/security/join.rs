@@ -17,10 +17,10 @@ use tokio_rustls::TlsConnector;
 use super::{
     JoinToken,
     authority::fingerprint,
+    crypto::provider,
     explain::{explain, refusal},
     name::{Contents, node_name},
     time::ClockTime,
-    tls::provider,
 };
 use crate::env::{Clock, Io};
 

@@ -12,7 +12,6 @@ use arc_swap::ArcSwapOption;
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     client::{Resumption, WebPkiServerVerifier},
-    crypto::CryptoProvider,
     pki_types::{CertificateDer, ServerName},
     server::WebPkiClientVerifier,
     version::TLS13,
@@ -22,6 +21,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::{
     NodeCertificate, SecurityError,
     authority::fingerprint,
+    crypto::provider,
     explain::{explain, explain_connecting, refusal},
     join::{ANY_NODE, Pinned},
     name::{Contents, node_name},
@@ -206,10 +206,4 @@ impl fmt::Debug for MutualTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MutualTls").field("certificate", &self.certificate()).finish_non_exhaustive()
     }
-}
-
-/// The cryptography of all TLS connections.
-#[allow(deprecated, reason = "Cargo.toml says why Andante uses ring")]
-pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -8,8 +8,8 @@ use std::{
 
 use crate::{
     OverflowFolder,
-    disk::free_bytes,
     durable_files::{publish, sync_dir},
+    free_space::free_bytes,
 };
 
 /// The ending of a file that is being written.

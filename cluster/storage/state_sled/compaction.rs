@@ -17,7 +17,7 @@ use std::{
 use sled::IVec;
 
 use super::{
-    super::{disk::free_bytes, durable_files::sync_dir},
+    super::{durable_files::sync_dir, free_space::free_bytes},
     engine::{Batch, FILE, PER_KEY_BYTES, guarded, open_sled},
 };
 

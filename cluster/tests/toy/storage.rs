@@ -7,10 +7,10 @@ use andante_cluster::{
     env::{Blocking, OsThreads},
     fatal::Fatal,
     raft::{
-        Flusher, Replica, SnapshotPermits,
+        Flusher, GroupStores, Replica, SnapshotPermits,
         codec::{Applied, decode_applied},
         log::{FlushGate, GroupLog},
-        machine::{GroupMachine, GroupStores},
+        machine::GroupMachine,
     },
     storage::{LogStore, SnapshotStore, StateStore, memory::MemoryStores, overflow::OverflowStore},
 };

@@ -1,8 +1,12 @@
 //! A shard with a real log and simulated changes of leadership.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use andante_base::settings::{ClusterSettings, VersionedSettings};
+use andante_base::{
+    clock::NodeClock,
+    metrics::Metrics,
+    settings::{ClusterSettings, Settings, SettingsInForce, VersionedSettings},
+};
 use andante_campaign::{
     controller::schedule::Moment,
     proto::{Command, Create, Grant, Holder, Kind, Outcome, Reply, SetShardTime, Settle, Shrink, Spec, command},
@@ -22,7 +26,7 @@ use tonic::service::Routes;
 use super::*;
 use crate::{
     cell::{Cell, OptInAccess, ScoreQuery, TakeRefused, Taken, track_key},
-    shard::{BookMachine, CellObserver},
+    shard::{BookMachine, CellObserver, Shard},
 };
 
 const SHARD: ShardId = ShardId(0);

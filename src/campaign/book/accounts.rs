@@ -10,10 +10,11 @@ use prost::Message;
 use crate::{
     book::{
         Book,
-        apply::refused,
-        archive::{Archive, CHECKED, Key},
+        archive::{Archive, Key},
         keys::campaign_key,
         limits::{ACCOUNT_ENTRIES_MAX, ACCOUNTS_PER_SHARD_MAX},
+        record_keys::CHECKED,
+        refusals::refused,
     },
     proto::{
         Account, AccountChange, AccountEntry, AccountRecord, Campaign, FeedEvent, JournalEntry, Refusal, Reply,

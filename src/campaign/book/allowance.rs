@@ -3,11 +3,7 @@
 //! The bitmaps are exact: settling and releasing are idempotent by sequence number, without a window.
 
 use crate::{
-    book::{
-        bitmap::Bitmap,
-        limits::*,
-        tails::remembered::{Fate, Remembered},
-    },
+    book::{bitmap::Bitmap, limits::*},
     proto::{self, Counters, Day, Holder},
 };
 
@@ -57,8 +53,8 @@ pub struct Allowance {
     /// The tokens that have been counted as placements for lift.
     measured: Bitmap,
     /// The tokens with `measures_late` whose stream has been counted for lift.
-    measured_streams: Bitmap,
-    notes: [Bitmap; Note::COUNT],
+    pub(super) measured_streams: Bitmap,
+    pub(super) notes: [Bitmap; Note::COUNT],
     /// The book's generation of changes in which it changed last; not part of the state.
     pub(super) dirty_in: u64,
 }
@@ -99,6 +95,24 @@ pub(super) enum TokenState {
     Released,
     /// Released as a hold-out or by a last report.
     Finished,
+}
+
+/// What has become of a token's money.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// It may still bill.
+    Unused,
+    Billed,
+    /// It will never bill.
+    Void,
+    Reversed,
+}
+
+impl Fate {
+    /// Whether a token can get this fate after the `earlier` one.
+    pub(crate) fn follows(self, earlier: Self) -> bool {
+        matches!((earlier, self), (Self::Unused, Self::Billed | Self::Void) | (Self::Billed, Self::Reversed))
+    }
 }
 
 /// What an allowance has recorded for one token.
@@ -315,28 +329,6 @@ impl Allowance {
     /// Counts a token's stream for lift. Returns false if it has been counted before.
     pub(super) fn measure_stream(&mut self, sequence: u32) -> bool {
         self.measured_streams.set(sequence)
-    }
-
-    /// Its terms and the fates of its tokens, for the rest of its late window. `min_stream_ms` is the campaign's.
-    pub(super) fn remembered(&self, min_stream_ms: u64, keeps_notes: bool) -> Remembered {
-        let Day { number: day, ends_ms } = self.first_day();
-        let mut remembered = Remembered {
-            number: self.number,
-            n: self.n,
-            price_micros: self.price_micros,
-            min_stream_ms: self.min_stream_ms.unwrap_or(min_stream_ms),
-            day,
-            next_day_ms: if self.issue_until_ms >= ends_ms { ends_ms } else { 0 },
-            until_s: (self.promised_until_ms() + self.late_window_ms).div_ceil(1_000),
-            states: vec![0; self.n.div_ceil(4) as usize],
-            measured_streams: self.measured_streams.clone(),
-            notes: Default::default(),
-        };
-        if keeps_notes {
-            remembered.notes = Note::REMEMBERED.map(|note| self.notes[note as usize].clone());
-        }
-        (0..self.n).for_each(|sequence| remembered.set_fate(sequence, self.fate(sequence)));
-        remembered
     }
 
     /// Marks an outstanding token as released.

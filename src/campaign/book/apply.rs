@@ -12,11 +12,10 @@ use crate::{
         late::LateReserve,
         ledger::Ledger,
         limits::*,
-        opt_in_parts::NOT_ONE_BY_ONE,
-        records::Part,
+        refusals::{FENCED, NOT_ONE_BY_ONE, PAUSE_LOCKED, Refused, refused},
         request::{Asked, Known},
-        rights::{FENCED, PAUSE_LOCKED},
         safe::check_safe,
+        unsaved::Part,
         version::Version,
     },
     proto::{
@@ -29,33 +28,6 @@ use crate::{
 const PLAIN: Asked<'static> = Asked { id: "", content: None, caller: None };
 const NAME_TAKEN: &str = "a campaign of this name exists";
 const OTHER_OWNER: &str = "the access token is not bound to this owner";
-
-/// Why a command of an owner changed nothing.
-pub(super) struct Refused {
-    refusal: Refusal,
-    detail: String,
-    lowest_budget_micros: u64,
-    loss_micros: u64,
-}
-
-impl Refused {
-    pub(super) fn new(refusal: Refusal, detail: impl Into<String>) -> Self {
-        Self { refusal, detail: detail.into(), lowest_budget_micros: 0, loss_micros: 0 }
-    }
-
-    pub(super) fn budget_too_low(lowest_budget_micros: u64) -> Self {
-        let detail = format!("{lowest_budget_micros} micros is the lowest budget possible now");
-        Self { lowest_budget_micros, ..Self::new(Refusal::BudgetTooLow, detail) }
-    }
-
-    /// Refuses a forced change that loses more than its caller has accepted.
-    pub(super) fn unless_accepted(loss_micros: u64, accepted_micros: u64) -> Result<(), Self> {
-        if loss_micros <= accepted_micros {
-            return Ok(());
-        }
-        Err(Self { loss_micros, ..Self::new(Refusal::LossNotAccepted, "late plays would be lost") })
-    }
-}
 
 impl Book {
     /// Applies one command. A command that is not allowed changes nothing; the reply is a refusal.
@@ -396,11 +368,24 @@ impl Book {
                 self.record_opt_in(at, asked.caller, self.state(at).updated_ms);
                 self.after_change(at)
             }
-            Err(Refused { refusal, detail, lowest_budget_micros, loss_micros }) => {
-                let campaign = Some(self.state(at).to_proto());
-                Reply { campaign, lowest_budget_micros, loss_micros, ..refused(refusal, detail) }
-            }
+            Err(refused) => Reply { campaign: Some(self.state(at).to_proto()), ..refused.into_reply() },
         }
+    }
+
+    /// Returns the reply that a request to create or update a campaign would get because its id was already used. It is
+    /// `None` if the id is new. A book that is being restored cannot tell, and refuses.
+    pub fn earlier_reply(&self, name: &str, asked: Asked<'_>, operation: Operation) -> Option<Reply> {
+        if self.is_restoring() {
+            return Some(backup::refuse_while_restoring(&Kind::Owner(OwnerCommand::default())));
+        }
+        if let Some(reply) = self.reply_to_retry_after_deletion(name, asked, operation) {
+            return Some(reply);
+        }
+        let state = self.stored(campaign_key(name))?.state();
+        if state.spec.name != name || !asked.covers(&state.spec.owner) {
+            return None;
+        }
+        reply_to_retry(&state, asked, operation)
     }
 
     /// Returns the reply to a request whose id was already used for a deleted campaign with this name.
@@ -465,9 +450,4 @@ fn reply_to_retry(state: &CampaignState, asked: Asked<'_>, operation: Operation)
 /// Returns the reply to a command that only a later version understands.
 fn unknown() -> Reply {
     refused(Refusal::UnknownCommand, "the command is unknown to this version")
-}
-
-/// Builds the reply for a refused command.
-pub(super) fn refused(refusal: Refusal, detail: impl Into<String>) -> Reply {
-    Reply { refusal: refusal as i32, detail: detail.into(), ..Reply::default() }
 }

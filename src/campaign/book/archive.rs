@@ -20,16 +20,10 @@ use self::decoded::DecodedHistories;
 use crate::{
     book::{
         history::{recent::Recent, span::Span},
-        records::{ACCOUNT, FEED, FORMER_TRACK, HISTORY, JOURNAL, REGISTER, STATEMENT, TAIL},
+        record_keys::{ACCOUNT, CHECKED, CampaignId, FEED, FORMER_TRACK, HISTORY, JOURNAL, REGISTER, STATEMENT, TAIL},
     },
     proto::{ArchiveRecord, Campaign, RecentHistory},
 };
-
-/// Every record is checked when it enters the book from a disk or a backup.
-pub(super) const CHECKED: &str = "the archive holds only valid records";
-
-/// A campaign's key and its incarnation.
-pub(super) type CampaignId = (u64, u32);
 
 /// The records that the archive has for a campaign. See [`history`](crate::history).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -20,7 +20,7 @@ use std::{cmp, collections::BTreeMap};
 
 use self::facts::{Fact, facts};
 use crate::{
-    book::{Book, apply::refused, cap_plays::Recording, limits::OUTCOMES_PER_COMMAND_MAX},
+    book::{Book, cap_plays::Recording, limits::OUTCOMES_PER_COMMAND_MAX, refusals::refused},
     proto::{Kind, Outcome, OutcomeStatus, Refusal, Reply, Reverse, Settle},
 };
 

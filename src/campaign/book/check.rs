@@ -2,17 +2,8 @@
 
 use crate::{
     book::{
-        Book, CampaignState, Due,
-        archive::{CampaignId, Records},
-        feed::Feed,
-        histories,
-        history::SpendHistory,
-        keys::campaign_key,
-        ledger::Totals,
-        limits::*,
-        loss::SKIPS_REMEMBERED,
-        safe::check_safe,
-        tails::Tails,
+        Book, CampaignState, Due, archive::Records, feed::Feed, histories, history::SpendHistory, keys::campaign_key,
+        ledger::Totals, limits::*, loss::SKIPS_REMEMBERED, record_keys::CampaignId, safe::check_safe, tails::Tails,
     },
     proto::{OptInLog, State},
 };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    book::{Book, Due, Effect, KEPT_OPEN_MS, limits::*, records::Part},
+    book::{Book, Due, Effect, KEPT_OPEN_MS, limits::*, unsaved::Part},
     proto::{CloseExpired, Reply},
 };
 

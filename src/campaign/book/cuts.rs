@@ -8,7 +8,7 @@
 
 use crate::{
     book::{
-        Book, CampaignState, Effect, allowance::Allowance, apply::Refused, limits::RECALL_MS, records::Part, tails,
+        Book, CampaignState, Effect, allowance::Allowance, limits::RECALL_MS, refusals::Refused, tails, unsaved::Part,
     },
     proto::{CutReserve, Spec},
 };

@@ -9,12 +9,12 @@ use crate::{
     book::{
         Book, CampaignState,
         allowance::Allowance,
-        apply::Refused,
         expiring::{Expiring, ExpiringMap},
         limits::*,
-        records::{Changes, Part},
+        record_keys::CampaignId,
+        refusals::{PAUSE_LOCKED, Refused},
         request::{Asked, Known},
-        rights::PAUSE_LOCKED,
+        unsaved::{Changes, Part},
         version::Version,
     },
     proto::{Delete, Deletion, Operation, Refusal, Reply, State},
@@ -22,9 +22,6 @@ use crate::{
 
 /// A late window may still be open this long after its end. It is the largest skew margin.
 const WINDOW_MARGIN_MS: u64 = 60_000;
-
-/// A campaign's key and the incarnation that was deleted.
-pub(super) type DeletionKey = (u64, u32);
 
 /// What is remembered of a deleted campaign. It never changes, except for its time.
 #[derive(Debug, Clone)]
@@ -133,13 +130,13 @@ impl Deletions {
 }
 
 impl Expiring for DeletedCampaign {
-    type Key = DeletionKey;
+    type Key = CampaignId;
 
     const NAME: &str = "deletion";
     const ENTRIES_MAX: usize = DELETIONS_REMEMBERED;
     const WEIGHT_MAX: usize = DELETED_ALLOWANCES_REMEMBERED;
 
-    fn key(&self) -> DeletionKey {
+    fn key(&self) -> CampaignId {
         (self.deletion.campaign, self.deletion.incarnation)
     }
 
@@ -156,7 +153,7 @@ impl Expiring for DeletedCampaign {
     }
 
     fn remove_records(&self, changes: &mut Changes) {
-        changes.remove_deletion(self);
+        changes.remove_deletion(self.key(), self.closed.keys().copied());
     }
 
     fn is_valid(&self) -> bool {

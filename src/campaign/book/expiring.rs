@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::book::{limits::PURGES_PER_COMMAND_MAX, records::Changes};
+use crate::book::{limits::PURGES_PER_COMMAND_MAX, unsaved::Changes};
 
 /// An entry of an [`ExpiringMap`]. Only its time changes after it is added.
 pub(super) trait Expiring: Clone {

@@ -23,8 +23,9 @@ pub use self::{
 use crate::{
     book::{
         Book,
-        archive::{Archive, CHECKED, Key},
+        archive::{Archive, Key},
         limits::{FEED_LIMIT_DEFAULT_BYTES, FEED_READERS_MAX},
+        record_keys::CHECKED,
     },
     proto::{FeedChunk, FeedReader, FeedRow, FeedState},
 };

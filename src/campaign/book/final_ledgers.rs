@@ -10,8 +10,8 @@ use crate::{
         keys::campaign_key,
         ledger::Ledger,
         limits::{FINAL_LEDGERS_KEPT, TIME_MAX_MS},
-        records::Changes,
         safe::check_safe,
+        unsaved::Changes,
     },
     proto::Campaign,
 };

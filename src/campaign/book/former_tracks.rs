@@ -11,10 +11,11 @@ use prost::Message as _;
 use crate::{
     book::{
         Book, TrackRef,
-        archive::{Archive, CHECKED, Key},
+        archive::{Archive, Key},
         day::DAY_MS,
         keys::track_key,
         limits::OPT_IN_PART_KEPT_MS,
+        record_keys::CHECKED,
     },
     proto::{Campaign, FormerTrack, JournalEntry, RegisterChange, Track, journal_entry::Entry},
 };

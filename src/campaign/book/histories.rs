@@ -8,7 +8,7 @@ use prost::Message as _;
 use crate::{
     book::{
         Book, CampaignState, StoredCampaign,
-        archive::{CHECKED, CampaignId, Records, Section},
+        archive::{Records, Section},
         day::DAY_MS,
         history::{
             Dimension, SpendHistory, Tally,
@@ -19,6 +19,7 @@ use crate::{
         },
         keys::{TRACK_MASK, campaign_key, track_key},
         limits::{CHANGE_LOG_BYTES_MAX, OPT_IN_PART_KEPT_MS, PERIOD_TRACK_IDS_MAX, TIME_MAX_MS, TRACKS_REMEMBERED},
+        record_keys::{CHECKED, CampaignId},
     },
     proto::{
         Caller, Campaign, Change, ChangeLog, FieldChange, OptInLog, Outcome, PastHistory, Plan, RecentHistory, Spec,
@@ -50,12 +51,14 @@ impl StoredHistory {
         (read(state.as_deref(), &self.records).expect(CHECKED), state)
     }
 
-    /// Like [`Self::read`], but the history may lack the campaign's tracks. Copying their ids would be much of the work of
-    /// a report that names no track.
+    /// Like [`Self::read`], but the history's `campaign` may lack its tracks. Copying their ids would be much of the work
+    /// of a report. [`SpendHistory::tracks`] still has them.
     pub fn read_without_tracks(&self) -> (SpendHistory, Option<Arc<CampaignState>>) {
         let state = self.state();
         let present = state.as_deref().map(CampaignState::to_proto_without_tracks);
-        (read_with(present, &self.records).expect(CHECKED), state)
+        let mut history = read_with(present, &self.records).expect(CHECKED);
+        history.whole_spec = state.as_ref().map(|state| state.spec.clone());
+        (history, state)
     }
 
     /// The present or the last state of the campaign, without its history.

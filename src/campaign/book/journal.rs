@@ -10,10 +10,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     book::{
         Book,
-        apply::refused,
-        archive::{Archive, CHECKED, Key},
+        archive::{Archive, Key},
         keys::campaign_key,
         limits::*,
+        record_keys::CHECKED,
+        refusals::refused,
     },
     proto::{Adjustment, Campaign, Day, FeedEvent, JournalEntry, LostTime, Refusal, Reply, journal_entry::Entry},
 };

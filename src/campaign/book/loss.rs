@@ -14,7 +14,7 @@ use crate::{
         Book, CampaignState, Due,
         day::DAY_MS,
         limits::{OPEN_ALLOWANCES_OF_MANY_MAX, TIME_MAX_MS},
-        records::Part,
+        unsaved::Part,
     },
     proto::{LostTime, TokenTerms},
 };

@@ -17,8 +17,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     book::{
-        Book, CampaignState, Effect, apply::refused, day::HOUR_MS, limits::*, records::Part, request::Asked,
-        safe::check_safe,
+        Book, CampaignState, Effect, day::HOUR_MS, limits::*, refusals::refused, request::Asked, safe::check_safe,
+        unsaved::Part,
     },
     proto::{
         Author, Caller, Create, Delete, NextMonth, NotCreated, OptInFence, OptInTargets, Refusal, Reply, SetOptInParts,
@@ -26,9 +26,7 @@ use crate::{
     },
 };
 
-/// Why an ordinary command does not change an opt-in part.
-pub const NOT_ONE_BY_ONE: &str =
-    "this campaign carries a part of an opt-in. Change the selection with `andante opt-in`";
+pub use crate::book::refusals::NOT_ONE_BY_ONE;
 
 /// The hash by which fences know an owner.
 pub fn owner_key(owner: &str) -> u64 {

@@ -4,13 +4,14 @@ use std::mem;
 
 use crate::book::{
     Book,
-    archive::{CampaignId, Key, Section},
+    archive::{Key, Section},
     day::DAY_MS,
     history::{
         period::{self, Listener},
         span::Span,
     },
     limits::PERIODS_PER_COMMAND_MAX,
+    record_keys::CampaignId,
 };
 
 impl Book {

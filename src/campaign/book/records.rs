@@ -1,28 +1,5 @@
-//! Writes the book as records, and tracks which records have changed.
-//!
-//! | key | value |
-//! |---|---|
-//! | 1 | `ShardMeta` |
-//! | 2, campaign | `Spec` |
-//! | 3, campaign | `Campaign` without settings and pacing state |
-//! | 4, campaign | `Control`, after the first checkpoint |
-//! | 5, campaign, incarnation, number | `Allowance` |
-//! | 6, campaign, incarnation | `Deletion`, from feature level 2 on |
-//! | 7, campaign, incarnation, number | `Allowance` of a deleted campaign, beside its `Deletion` |
-//! | 8, campaign, page | `CapPlayGroup`, from feature level 3 on |
-//! | 9, campaign | `Campaign` with a final ledger, from feature level 3 on |
-//! | 10, campaign, incarnation, part | A record of a history, from feature level 4 on |
-//! | 10, campaign, incarnation, 4, span | `PeriodHistory`, from feature level 5 on |
-//! | 11, campaign, incarnation, number | `Tail`, from feature level 4 on |
-//! | 12, position | `FeedChunk`, from feature level 4 on |
-//! | 13, hash | `JournalEntry`, from feature level 5 on |
-//! | 14, number | A page of the track register, from feature level 5 on |
-//! | 15, owner, number | `Account` with the number 0, and otherwise `AccountEntry`, from feature level 6 on |
-//! | 16, day, owner, number | The lines of a `StatementPart`, from feature level 6 on |
-//! | 17, track, day | The `Track` of a `FormerTrack`, from feature level 6 on |
-//!
-//! Numbers in keys are big-endian, so that keys sort in numeric order. The settings and the pacing state have their own
-//! records because they are large and rarely change, while the ledger changes with every outcome.
+//! Writes the book as records, either all of them or those that have changed. [`record_keys`](super::record_keys) lists
+//! the kinds of records.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,63 +16,19 @@ use crate::{
         Book, CampaignState, StoredCampaign,
         allowance::Allowance,
         cap_plays,
-        cap_plays::groups::CapPlays,
-        delete::{DeletedCampaign, DeletionKey},
+        delete::DeletedCampaign,
         expiring::Expiring as _,
+        record_keys::{
+            ALLOWANCE, CampaignId, DELETED_ALLOWANCE, FINAL_LEDGER, FORMAT, META, allowance_record_key,
+            campaign_record_key, cap_play_record_key, deletion_record_key,
+        },
+        unsaved::Part,
     },
-    proto,
-    proto::ShardMeta,
+    proto::{self, ShardMeta},
 };
 
 #[cfg(andante_mutants)]
 use crate::{book::Due, book::bitmap::Bitmap};
-
-/// The version of the record format. Records of any other version are refused.
-pub(super) const FORMAT: u32 = 1;
-
-pub(super) const META: u8 = 1;
-pub(super) const SETTINGS: u8 = 2;
-pub(super) const LEDGER: u8 = 3;
-pub(super) const CONTROL: u8 = 4;
-pub(super) const ALLOWANCE: u8 = 5;
-pub(super) const DELETION: u8 = 6;
-pub(super) const DELETED_ALLOWANCE: u8 = 7;
-pub(super) const CAP_PLAYS: u8 = 8;
-pub(super) const FINAL_LEDGER: u8 = 9;
-pub(super) const HISTORY: u8 = 10;
-pub(super) const TAIL: u8 = 11;
-pub(super) const FEED: u8 = 12;
-pub(super) const JOURNAL: u8 = 13;
-pub(super) const REGISTER: u8 = 14;
-pub(super) const ACCOUNT: u8 = 15;
-pub(super) const STATEMENT: u8 = 16;
-pub(super) const FORMER_TRACK: u8 = 17;
-
-/// A record of a campaign.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(super) enum Part {
-    Settings = SETTINGS,
-    Ledger = LEDGER,
-    Control = CONTROL,
-}
-
-impl Part {
-    /// In the order of their keys.
-    pub(super) const ALL: [Self; 3] = [Self::Settings, Self::Ledger, Self::Control];
-}
-
-/// What changed since the last [`Book::take_changes`].
-#[derive(Debug)]
-pub(super) struct Changes {
-    /// Increases with each [`Book::take_changes`], which invalidates the marks of earlier generations.
-    generation: u64,
-    pub(super) meta: bool,
-    /// Positions of changed campaigns, in the order of their first change.
-    slots: Vec<u32>,
-    /// The keys of removed records. A record that has been written again since is also listed as changed.
-    removed: BTreeSet<Vec<u8>>,
-}
 
 /// What changed of one campaign.
 #[derive(Debug, Default)]
@@ -121,46 +54,6 @@ impl DirtyCampaign {
         });
         let cap_plays = |page: &u16| cap_play_record(campaign.whole()?, *page);
         parts.chain(allowances).chain(self.cap_plays.iter().filter_map(cap_plays))
-    }
-}
-
-impl Changes {
-    /// Returns the changes of an empty book, whose meta record has not been written yet.
-    pub(super) fn new() -> Self {
-        Self { generation: 1, meta: true, slots: Vec::new(), removed: BTreeSet::new() }
-    }
-
-    pub(super) fn remove_campaign(&mut self, state: &CampaignState) {
-        for kind in [SETTINGS, LEDGER, CONTROL] {
-            self.removed.insert(campaign_record_key(kind, state.key));
-        }
-        for number in state.closed.keys() {
-            self.remove_allowance(state.key, state.incarnation, *number);
-        }
-        self.remove_cap_plays(state.key, &state.cap_plays);
-    }
-
-    pub(super) fn remove_cap_plays(&mut self, campaign: u64, cap_plays: &CapPlays) {
-        cap_plays.pages().for_each(|(page, _)| self.remove_cap_play_page(campaign, page));
-    }
-
-    pub(super) fn remove_cap_play_page(&mut self, campaign: u64, page: u16) {
-        self.removed.insert(cap_play_record_key(campaign, page));
-    }
-
-    pub(super) fn remove_allowance(&mut self, campaign: u64, incarnation: u32, number: u32) {
-        self.removed.insert(allowance_record_key(ALLOWANCE, (campaign, incarnation), number));
-    }
-
-    pub(super) fn remove_final_ledger(&mut self, campaign: u64) {
-        self.removed.insert(campaign_record_key(FINAL_LEDGER, campaign));
-    }
-
-    pub(super) fn remove_deletion(&mut self, deleted: &DeletedCampaign) {
-        self.removed.insert(deletion_record_key(deleted.key()));
-        for number in deleted.closed.keys() {
-            self.removed.insert(allowance_record_key(DELETED_ALLOWANCE, deleted.key(), *number));
-        }
     }
 }
 
@@ -371,7 +264,7 @@ fn campaign_record(part: Part, campaign: &StoredCampaign) -> Option<Record> {
 }
 
 /// The record of an allowance, of an existing or a deleted campaign.
-fn allowance_record(kind: u8, (campaign, incarnation): DeletionKey, allowance: &Allowance) -> Record {
+fn allowance_record(kind: u8, (campaign, incarnation): CampaignId, allowance: &Allowance) -> Record {
     Record {
         key: allowance_record_key(kind, (campaign, incarnation), allowance.number),
         value: allowance.to_proto(campaign, incarnation).encode_to_vec(),
@@ -399,20 +292,4 @@ fn cap_play_record(state: &CampaignState, page: u16) -> Option<Record> {
 fn cap_play_records(state: Arc<CampaignState>) -> impl Iterator<Item = Record> + Send {
     let pages: Vec<u16> = state.cap_plays.pages().map(|(page, _)| page).collect();
     pages.into_iter().filter_map(move |page| cap_play_record(&state, page))
-}
-
-fn campaign_record_key(kind: u8, campaign: u64) -> Vec<u8> {
-    [&[kind], campaign.to_be_bytes().as_slice()].concat()
-}
-
-pub(super) fn allowance_record_key(kind: u8, (campaign, incarnation): DeletionKey, number: u32) -> Vec<u8> {
-    [&[kind], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes(), &number.to_be_bytes()].concat()
-}
-
-pub(super) fn deletion_record_key((campaign, incarnation): DeletionKey) -> Vec<u8> {
-    [&[DELETION], &campaign.to_be_bytes()[..], &incarnation.to_be_bytes()].concat()
-}
-
-fn cap_play_record_key(campaign: u64, page: u16) -> Vec<u8> {
-    [&[CAP_PLAYS], &campaign.to_be_bytes()[..], &page.to_be_bytes()].concat()
 }

@@ -15,9 +15,10 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::{
     book::{
         Book,
-        archive::{Archive, CHECKED, Key},
+        archive::{Archive, Key},
         keys::track_key,
         limits::{REGISTER_PAGE_BYTES, REGISTER_TEXT_BYTES_MAX},
+        record_keys::CHECKED,
     },
     proto::{FieldChange, RegisterChange, Reply, RightsNotice, Track, TrackChange, TrackResult},
 };
@@ -205,7 +206,7 @@ impl Register {
     fn rewrite(&mut self, archive: &mut Archive, mut page: Option<u32>, lines: &[String]) {
         if let Some(number) = page {
             let old = archive.take(Key::Register(number)).expect(CHECKED);
-            self.firsts.remove(id_of(text(&old)));
+            self.firsts.remove(first_id(&old));
             for entry in text_entries(&old, number) {
                 self.texts.remove(&entry);
             }
@@ -263,7 +264,7 @@ impl Book {
             .filter(|numbers| numbers.len() <= pages_max)?
             .into_iter()
             .map(|number| self.register_page(number));
-        let by_first: BTreeMap<&str, _> = pages.map(|page| (id_of(text(page)), page)).collect();
+        let by_first: BTreeMap<&str, _> = pages.map(|page| (first_id(page), page)).collect();
         Some(
             by_first
                 .range::<str, _>((Included(first), Unbounded))
@@ -428,6 +429,11 @@ fn line_of<'a>(page: &'a [u8], id: &str) -> Option<&'a [u8]> {
 /// The id with which a line or a page begins.
 fn id_of(text: &str) -> &str {
     text.split_once('\t').map_or(text, |(id, _)| id)
+}
+
+/// The id with which a page begins. It does not read the rest of the page.
+fn first_id(page: &[u8]) -> &str {
+    text(page.split(|byte| *byte == b'\t').next().unwrap_or_default())
 }
 
 fn text_entries(page: &[u8], number: u32) -> impl Iterator<Item = (u32, u32)> {

@@ -11,9 +11,10 @@ use std::{
 
 use crate::{
     book::{
-        archive::{Archive, CampaignId},
+        archive::Archive,
         keys::campaign_key,
         limits::{FINAL_LEDGERS_KEPT, HISTORY_KEPT_MS, PURGES_PER_COMMAND_MAX},
+        record_keys::CampaignId,
     },
     proto::Campaign,
 };

@@ -14,17 +14,17 @@ use crate::{
         allowance::Allowance,
         archive::{self, Archive},
         cap_plays::{self, groups::CapPlays},
-        delete::{DeletedCampaign, DeletionKey},
+        delete::DeletedCampaign,
         feed::Feed,
         former_tracks, journal,
         keys::campaign_key,
         late::LateReserve,
         ledger::Ledger,
         limits::{LATE_WINDOW_MAX_MS, TIME_MAX_MS},
-        records::{
-            ACCOUNT, ALLOWANCE, CAP_PLAYS, CONTROL, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER, FORMAT,
-            FORMER_TRACK, HISTORY, JOURNAL, LEDGER, META, REGISTER, SETTINGS, STATEMENT, TAIL, allowance_record_key,
-            deletion_record_key,
+        record_keys::{
+            ACCOUNT, ALLOWANCE, CAP_PLAYS, CONTROL, CampaignId, DELETED_ALLOWANCE, DELETION, FEED, FINAL_LEDGER,
+            FORMAT, FORMER_TRACK, HISTORY, JOURNAL, LEDGER, META, REGISTER, SETTINGS, STATEMENT, TAIL,
+            allowance_record_key, deletion_record_key,
         },
         register::Register,
         safe::check_safe,
@@ -75,7 +75,7 @@ struct Reader {
     meta: Option<ShardMeta>,
     /// The records that belong to campaigns, each with its campaign's key.
     of_campaigns: Vec<(u64, Record)>,
-    deletions: BTreeMap<DeletionKey, DeletedCampaign>,
+    deletions: BTreeMap<CampaignId, DeletedCampaign>,
     final_ledgers: Vec<proto::Campaign>,
     archived: Vec<archive::Stored>,
 }
@@ -301,7 +301,7 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
 }
 
 /// Decodes the record of an allowance, of an existing or a deleted campaign.
-fn allowance_of(record: &Record) -> Result<(DeletionKey, Allowance), String> {
+fn allowance_of(record: &Record) -> Result<(CampaignId, Allowance), String> {
     let allowance: proto::Allowance = decode(&record.value)?;
     let of = (allowance.campaign, allowance.incarnation);
     if record.key != allowance_record_key(record.key[0], of, allowance.number) {

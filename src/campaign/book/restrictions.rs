@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     book::{
-        Book, CampaignState, Effect, keys::track_key, limits::REGISTER_TEXT_BYTES_MAX, records::Part, request::Asked,
+        Book, CampaignState, Effect, keys::track_key, limits::REGISTER_TEXT_BYTES_MAX, request::Asked, unsaved::Part,
     },
     proto::{
         Author, Caller, CampaignRestrictions, FeedEvent, FieldChange, Operation, Reply, Restriction, RestrictionCause,

@@ -2,13 +2,9 @@
 //! of other owners.
 
 use crate::{
-    book::{Book, CampaignState, limits::FINAL_LEDGERS_KEPT, records::Part, request::Asked},
+    book::{Book, CampaignState, limits::FINAL_LEDGERS_KEPT, request::Asked, unsaved::Part},
     proto::{Campaign, Fence, Reply, State},
 };
-
-pub(super) const FENCED: &str = "the reservation of the owner's credit has expired";
-pub(super) const PAUSE_LOCKED: &str =
-    "the operator has paused this campaign, so only the operator can resume or delete it";
 
 impl Book {
     pub(super) fn raise_fence(&mut self, fence: &Fence) -> Reply {

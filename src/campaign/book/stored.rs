@@ -11,11 +11,7 @@ use std::{
 use prost::Message;
 
 use crate::{
-    book::{
-        Book, CampaignState,
-        records::{DirtyCampaign, Part},
-        restore::campaign_state,
-    },
+    book::{Book, CampaignState, records::DirtyCampaign, restore::campaign_state, unsaved::Part},
     proto::{self, Control, Spec, State},
 };
 

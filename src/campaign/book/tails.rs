@@ -11,10 +11,11 @@ use prost::Message as _;
 
 use crate::{
     book::{
-        allowance::Note,
-        archive::{Archive, CHECKED, CampaignId, Key},
+        allowance::{Fate, Note},
+        archive::{Archive, Key},
         limits::CLOSINGS_PER_COMMAND_MAX,
-        tails::remembered::{Fate, Remembered},
+        record_keys::{CHECKED, CampaignId},
+        tails::remembered::Remembered,
     },
     proto::{Tail, TailBackup},
 };

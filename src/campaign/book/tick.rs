@@ -7,12 +7,12 @@ use crate::{
     book::{
         Book, CampaignState, Due, Effect,
         allowance::{Allowance, Terms, Times},
-        apply::refused,
         day::HOUR_MS,
         history::{Tally, recent::Entry},
         limits::*,
-        records::Part,
+        refusals::refused,
         tails,
+        unsaved::Part,
     },
     proto::{self, Checkpoint, Day, Grant, GrantReply, GrantStatus, Recall, Refusal, Reply, Shrink, Spec, Tick},
 };

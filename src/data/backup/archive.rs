@@ -18,7 +18,6 @@
 pub(crate) mod reader;
 mod replay;
 mod segment;
-pub(crate) mod writer;
 
 pub use replay::{Replay, ShardEntries};
 pub use segment::{Missed, Segment};

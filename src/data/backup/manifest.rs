@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     BackupError, BackupSettings,
     files::{self, CLUSTER_FILE, Content, ShardReader},
-    store::listing::is_archive_name,
+    names::is_archive_name,
 };
 use andante_api::v1;
 use andante_campaign::backup::LedgersDigest;

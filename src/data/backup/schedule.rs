@@ -36,16 +36,14 @@ use crate::{
     ArchiveLink, BackupError, Manifest, StoredBackup, TargetError,
     archive::Missed,
     create_and_report_stalls, files,
-    store::{
-        self, archives, former_name,
-        listing::{is_in_the_future, newest, obsolete},
-        verify_async,
-    },
+    listing::{is_in_the_future, newest, obsolete},
+    store::{self, archives, former_name, verify_async},
 };
 use andante_api::v1;
 use andante_client::Client;
 use andante_file_store::{StoreError, Target, normalize};
 
+mod archive_writer;
 mod archiving;
 
 const MAKING: &str = "making";

@@ -12,13 +12,8 @@
 pub(crate) mod archives;
 mod bucket;
 mod error;
-pub(crate) mod listing;
 
-use std::{
-    collections::BTreeMap,
-    io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_file_store::{Bucket, StoreError, Target};
@@ -26,14 +21,13 @@ use andante_macros::boxed;
 use tempfile::TempDir;
 use tokio::fs;
 
-use self::{
-    bucket::InBucket,
-    listing::{backups, choose, has_unrelated},
-};
-pub use self::{error::TargetError, listing::StoredBackup};
+use self::bucket::InBucket;
+pub use self::error::TargetError;
 use crate::{
-    ArchiveLink, BackupError, MANIFEST, Manifest, Verified,
+    BackupError, MANIFEST, Manifest, Verified,
     files::{self, blocking},
+    listing::{choose, has_ended, has_unrelated, is_newest, list_directory, next_after},
+    names::StoredBackup,
     verify,
 };
 
@@ -79,17 +73,6 @@ pub async fn list(target: &Target) -> Result<Vec<StoredBackup>, TargetError> {
     Ok(blocking(move || list_directory(&root).map_err(BackupError::io(&root))).await?)
 }
 
-fn list_directory(root: &Path) -> io::Result<Vec<StoredBackup>> {
-    let mut folders = BTreeMap::new();
-    for entry in std::fs::read_dir(root)? {
-        let entry = entry?;
-        if entry.path().is_dir() {
-            folders.insert(entry.file_name().to_string_lossy().into_owned(), entry.path().join(MANIFEST).is_file());
-        }
-    }
-    Ok(backups(folders))
-}
-
 /// Reads the manifest of a backup in a target.
 pub(crate) async fn manifest(target: &Target, name: &str) -> Result<Manifest, TargetError> {
     let dir = match target {
@@ -105,46 +88,6 @@ pub(crate) async fn undamaged_manifest(target: &Target, name: &str) -> Result<Op
         Err(TargetError::Backup(BackupError::Damaged(_))) => Ok(None),
         read => read.map(Some),
     }
-}
-
-/// Whether a backup is its cluster's newest.
-fn is_newest(stored: &[StoredBackup], manifest: &Manifest) -> bool {
-    let own: Vec<StoredBackup> = stored.iter().filter(|backup| backup.is_of(&manifest.cluster_id)).cloned().collect();
-    choose(&own, None, SystemClock::default().now_ms()).is_some_and(|newest| newest.begun_ms == manifest.begun_ms)
-}
-
-/// The name of the backup that its cluster made next.
-fn next_after<'a>(stored: &'a [StoredBackup], manifest: &Manifest) -> Option<&'a str> {
-    let later =
-        stored.iter().filter(|backup| backup.is_of(&manifest.cluster_id) && backup.begun_ms > manifest.begun_ms);
-    later.filter(|backup| backup.complete).min_by_key(|backup| backup.begun_ms).map(|backup| &*backup.name)
-}
-
-/// Whether an archive had ended before this later backup. An archive continues only the last backup that was made while it
-/// ran, so an earlier one is restored as it was made.
-fn has_ended(link: &ArchiveLink, next: Option<Manifest>) -> bool {
-    next.is_some_and(|next| next.archive.is_none_or(|other| other.folder != link.folder))
-}
-
-/// The local folder of the archive that continues the backup in `dir`. It lies in `dir` after a download, and otherwise
-/// beside it. The call blocks.
-pub(crate) fn archive_folder(
-    dir: &Path,
-    manifest: &Manifest,
-    link: &ArchiveLink,
-) -> Result<Option<PathBuf>, BackupError> {
-    if dir.join(&link.folder).is_dir() {
-        return Ok(Some(dir.join(&link.folder)));
-    }
-    let dir = dir.canonicalize().map_err(BackupError::io(dir))?;
-    let Some(root) = dir.parent() else { return Ok(None) };
-    let folder = root.join(&link.folder);
-    if !folder.is_dir() || !dir.ends_with(StoredBackup::of(manifest).name) {
-        return Ok(None);
-    }
-    let stored = list_directory(root).map_err(BackupError::io(root))?;
-    let next = next_after(&stored, manifest).and_then(|name| Manifest::read(&root.join(name)).ok());
-    Ok((is_newest(&stored, manifest) || has_ended(link, next)).then_some(folder))
 }
 
 /// Finds the backup with this name, or the newest one. The backups of the cluster `ignored` do not count as the newest,

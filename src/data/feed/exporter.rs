@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     ExportError, Gap,
     batch::ROWS_MAX,
+    completeness::Completeness,
     files::add,
-    marker::Completeness,
     pairing::{self, Paired, pair},
     shard::Progress,
 };

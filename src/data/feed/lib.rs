@@ -17,6 +17,7 @@
 
 mod batch;
 mod compaction;
+mod completeness;
 mod day;
 mod decisions;
 mod error;

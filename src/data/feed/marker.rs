@@ -1,12 +1,12 @@
 //! Tells schedulers how far the export is complete, with one marker for the latest time and one for each day.
 
 use andante_file_store::StoreError;
-use bytes::Bytes;
 use jiff::{Timestamp, ToSpan as _, civil::Date};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    ExportError, ExportEvent, Exporter, Gap, compact,
+    ExportError, ExportEvent, Exporter, compact,
+    completeness::Completeness,
     exporter::RETRY,
     files::add,
     gaps,
@@ -20,31 +20,6 @@ const LATEST_FILE: &str = "_complete/latest.json";
 const FIRST_DAY_FILE: &str = "_reader/first_day";
 /// A row gets its time before it is committed, and from the clock of another node. The markers stay this far behind.
 const MARGIN_MS: u64 = 60_000;
-
-/// What the exporter has last found out about its target.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Completeness {
-    /// All rows that were recorded before this time are in files or in gaps.
-    until_ms: u64,
-    gaps: Vec<Gap>,
-}
-
-impl Completeness {
-    pub(crate) fn open_gaps(&self) -> Vec<Gap> {
-        self.gaps.iter().filter(|gap| !gap.is_accepted).cloned().collect()
-    }
-
-    /// The day before which all days are complete. There is none while a gap waits to be accepted.
-    fn unfinished_day(&self) -> Option<Date> {
-        (self.until_ms > 0 && self.gaps.iter().all(|gap| gap.is_accepted)).then(|| date_of(self.until_ms))
-    }
-
-    /// The content of a marker, with the gaps that may have taken rows of this day.
-    fn marker(&self, mut content: Value, date: Date) -> Bytes {
-        content["gaps"] = self.gaps.iter().filter(|gap| gap.date >= date).map(Gap::to_string).collect();
-        format!("{content}\n").into()
-    }
-}
 
 impl Exporter {
     /// Fixes the first day that gets a marker. A target that may lack earlier rows begins with tomorrow.

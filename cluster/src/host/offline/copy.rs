@@ -11,7 +11,7 @@ use std::{
 use tempfile::TempDir;
 
 use super::OfflineError;
-use crate::host::start::stores::{LOG_DIR, SNAPSHOT_DIR};
+use crate::host::data_dir::{LOG_DIR, SNAPSHOT_DIR};
 
 /// The prefix of the temporary folders that contain the copies. If an interruption leaves one behind, the next run in
 /// the same directory removes it.

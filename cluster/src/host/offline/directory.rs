@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, io};
 
 use prost::Message;
 
-use super::single_node::SKIPPED;
 use crate::{
     NodeId, Record, ShardId,
     host::removal::RECOVERIES,
@@ -12,6 +11,13 @@ use crate::{
     raft::{codec::damaged, types::LogId},
     security::Authority,
 };
+
+/// How far log indexes and other counters jump ahead, so that no value that the lost nodes may have used is reused. It
+/// is more than a cluster uses while a node can lag behind without being replaced.
+///
+/// The boot id jumps too. The node's data may be an old copy, and the node must not mistake the allowances of a later
+/// boot for its own.
+pub(super) const SKIPPED: u64 = 1 << 20;
 
 /// The kinds of the directory's records. The kind is the first byte of a record's key and never changes.
 const CLUSTER: u8 = 1;

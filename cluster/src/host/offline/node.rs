@@ -15,7 +15,7 @@ use super::{OfflineError, ReplayLimit, StoppedStores, copy};
 use crate::{
     GroupId, Machine, NodeId,
     env::Env,
-    host::start::stores::STATE_DIR,
+    host::data_dir::STATE_DIR,
     proto::{MarkRecord, NodeIdentity},
     raft::{
         codec::{self, Applied},

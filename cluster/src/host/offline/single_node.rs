@@ -13,16 +13,16 @@ use std::{
     sync::Arc,
 };
 
-use super::{OfflineError, Survivors, copy, directory};
+use super::{
+    OfflineError, Survivors, copy,
+    directory::{self, SKIPPED},
+};
 use crate::{
     GroupId, Record, ShardId,
     host::{
+        data_dir::{LOG_DIR, SNAPSHOT_DIR, STATE_DIR, write_identity},
         removal::recoveries,
-        start::{
-            fence,
-            identity::write_identity,
-            stores::{LOG_DIR, SNAPSHOT_DIR, STATE_DIR},
-        },
+        start::fence,
     },
     proto::{NodeIdentity, Recovery},
     raft::{
@@ -31,13 +31,6 @@ use crate::{
     },
     storage::{LogStore, SnapshotStore, StateStore},
 };
-
-/// How far log indexes and other counters jump ahead, so that no value that the lost nodes may have used is reused. It
-/// is more than a cluster uses while a node can lag behind without being replaced.
-///
-/// The boot id jumps too. The node's data may be an old copy, and the node must not mistake the allowances of a later
-/// boot for its own.
-pub(super) const SKIPPED: u64 = 1 << 20;
 
 /// The folder in which the new data is written.
 const NEW: &str = "recovering";

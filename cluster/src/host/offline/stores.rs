@@ -10,12 +10,9 @@ use crate::{
     env::Env,
     fatal::Fatal,
     host::{
+        data_dir::{DataDir, LOG_DIR, SNAPSHOT_DIR},
         error::StartError,
         group::follow::is_quorum,
-        start::{
-            identity::DataDir,
-            stores::{LOG_DIR, SNAPSHOT_DIR},
-        },
     },
     proto::NodeIdentity,
     raft::{

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{
-    identity::{DataDir, format_of},
-    stores::check_shards,
-};
+use super::stores::check_shards;
 use crate::{
     NodeId,
     directory::{MAX_SHARDS, NEEDS_LEVEL, Setting},
     env::Env,
-    host::{config::HostConfig, error::StartError, upgrade::level_at_start},
+    host::{
+        config::HostConfig,
+        data_dir::{DataDir, format_of},
+        error::StartError,
+        upgrade::level_at_start,
+    },
     peer::{self, JoinError},
     proto::{JoinRequest, JoinResponse, NodeIdentity},
     security::{JoinToken, MutualTls, NodeCertificate, NodeKey, PeerSecurity, SecurityError},

@@ -11,7 +11,6 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::identity::{DataDir, format_of, joining_identity, new_identity};
 use crate::{
     GroupId, Machine, NodeId,
     directory::MAX_SHARDS,
@@ -19,16 +18,18 @@ use crate::{
     fatal::Fatal,
     host::{
         config::{DEFAULT_SHARDS, HostConfig},
+        data_dir::{
+            DataDir, LOG_DIR, OVERFLOW_DIR, SNAPSHOT_DIR, STATE_DIR, format_of, joining_identity, new_identity,
+        },
         error::StartError,
         serve_only,
         upgrade::level_at_start,
     },
     proto::NodeIdentity,
     raft::{
-        Replica, SnapshotPermits,
+        GroupStores, Replica, SnapshotPermits,
         codec::{Applied, damaged as damaged_data},
         log::GroupLog,
-        machine::GroupStores,
         recovery,
     },
     storage::{LogStore, RecoveredGroup, SnapshotStore, StateStore, overflow::OverflowStore},
@@ -36,11 +37,6 @@ use crate::{
 
 /// The node that forms a cluster; later ones get their ids from the directory.
 const FIRST_NODE: NodeId = 1;
-
-pub(crate) const LOG_DIR: &str = "log";
-pub(crate) const STATE_DIR: &str = "state";
-pub(crate) const SNAPSHOT_DIR: &str = "snapshots";
-pub(crate) const OVERFLOW_DIR: &str = "overflow";
 
 /// Locks the data directory and counts this start, durably, before anything else happens. A new node that is to join a
 /// cluster has no id yet.

@@ -6,11 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::service::Routes;
 
-use super::{
-    identity::{DataDir, joining_identity},
-    join::join,
-    stores::open_stores,
-};
+use super::{join::join, stores::open_stores};
 use crate::{
     NodeId,
     directory::{Operation, OperationKind},
@@ -20,6 +16,7 @@ use crate::{
         Host,
         begin::Begin,
         config::{HostConfig, MachineFactory},
+        data_dir::{DataDir, joining_identity},
         error::StartError,
     },
     placement::plan::Goal,

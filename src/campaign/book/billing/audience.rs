@@ -10,8 +10,8 @@ use super::{
 use crate::{
     book::{
         Book,
+        allowance::Fate,
         history::period::{Deed, Listener},
-        tails::remembered::Fate,
     },
     proto::{Outcome, OutcomeStatus as Status},
 };

@@ -3,10 +3,9 @@
 use super::find::Token;
 use crate::{
     book::{
-        allowance::Note,
+        allowance::{Fate, Note},
         history::{Tally, buckets::Count},
         plays,
-        tails::remembered::Fate,
     },
     proto::{Counters, FeedEvent, OutcomeStatus},
 };

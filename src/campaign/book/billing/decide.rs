@@ -10,10 +10,9 @@ use super::{
 };
 use crate::{
     book::{
-        allowance::{Marks, Note, TokenState},
+        allowance::{Fate, Marks, Note, TokenState},
         history::buckets::Count,
         plays,
-        tails::remembered::Fate,
     },
     proto::{FeedEvent, Kind, Outcome, OutcomeStatus as Status},
 };

@@ -5,11 +5,11 @@ use andante_machine::mutant;
 use crate::{
     book::{
         Book,
-        allowance::{Allowance, Marks},
+        allowance::{Allowance, Fate, Marks},
         cap_plays::groups::FrequencyLimit,
         delete::DeletedCampaign,
         limits::TIME_MAX_MS,
-        tails::{self, Found, remembered::Fate},
+        tails::{self, Found},
     },
     proto::Outcome,
 };

@@ -10,14 +10,13 @@ use super::{
 use crate::{
     book::{
         Book, CampaignState, Played,
-        allowance::{Allowance, Note},
+        allowance::{Allowance, Fate, Note},
         day::HOUR_MS,
         feed::TokenRow,
         history::{Tally, buckets::Count, recent::Entry},
         plays,
-        records::Part,
         silences::Report,
-        tails::remembered::Fate,
+        unsaved::Part,
     },
     proto::Outcome,
 };

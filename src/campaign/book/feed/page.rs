@@ -6,8 +6,9 @@ use prost::Message as _;
 use crate::{
     book::{
         Book,
-        archive::{CHECKED, Key},
+        archive::Key,
         feed::{chunks, encoded_rows},
+        record_keys::CHECKED,
     },
     proto::{FeedEvent, FeedReader, FeedRow},
 };

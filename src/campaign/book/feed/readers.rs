@@ -4,11 +4,10 @@ use std::ops::Bound;
 
 use crate::{
     book::{
-        Book,
-        apply::refused,
-        archive::CHECKED,
-        histories,
+        Book, histories,
         limits::{FEED_BATCH_NAME_BYTES_MAX, FEED_LIMIT_MAX_BYTES, FEED_LIMIT_MIN_BYTES, FEED_READERS_MAX},
+        record_keys::CHECKED,
+        refusals::refused,
         safe::is_name,
     },
     proto::{FeedCommand, FeedEvent, FeedReader, Refusal, Reply, feed_command::Action},

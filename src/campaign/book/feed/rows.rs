@@ -6,10 +6,10 @@ use crate::{
     book::{
         Book, CampaignState,
         allowance::Note,
-        archive::CHECKED,
         histories::{self, changed_fields},
         history::{Dimension, Tally},
         opt_in_parts::changes::{self as carried, TRACK_FIELDS},
+        record_keys::CHECKED,
     },
     proto::{
         AccountEntry, Adjustment, Caller, Campaign, Description, FeedEvent, FeedRow, FieldChange, Kind, Outcome,

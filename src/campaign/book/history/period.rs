@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{
     book::{
-        archive::CHECKED,
         limits::{PENDING_MAX, PERIOD_OWNERS_MAX, TRACKS_REMEMBERED},
+        record_keys::CHECKED,
     },
     proto::{OwnerPeriod, PendingDay, PeriodHistory},
 };

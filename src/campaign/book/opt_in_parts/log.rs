@@ -12,8 +12,9 @@ use super::stops::NO_STOPS;
 use crate::{
     book::{
         Book, CampaignState,
-        archive::{CHECKED, Records, Section},
+        archive::{Records, Section},
         limits::OPT_IN_PART_KEPT_MS,
+        record_keys::CHECKED,
     },
     proto::{Caller, ChangeLog, OptInEntry, OptInLog, OptInTargets, State, Stops},
 };

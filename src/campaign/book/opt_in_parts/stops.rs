@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::{
-    book::{Book, CampaignState, Effect, limits::OPT_IN_LOG_BYTES_MAX, records::Part, request::Asked},
+    book::{Book, CampaignState, Effect, limits::OPT_IN_LOG_BYTES_MAX, request::Asked, unsaved::Part},
     proto::{Operation, OptInPartStops, State, Stops},
 };
 

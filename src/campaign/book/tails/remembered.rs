@@ -3,33 +3,15 @@
 
 use crate::{
     book::{
-        allowance::{Marks, Note, TokenState},
+        allowance::{Allowance, Fate, Marks, Note, TokenState},
         bitmap::Bitmap,
         limits::{ALLOWANCE_TOKENS_MAX, MICROS_MAX},
     },
-    proto::Tail,
+    proto::{Day, Tail},
 };
 
 const TERMS: usize = 7;
 const NOTES: usize = Note::REMEMBERED.len();
-
-/// What has become of a token's money.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// It may still bill.
-    Unused,
-    Billed,
-    /// It will never bill.
-    Void,
-    Reversed,
-}
-
-impl Fate {
-    /// Whether a token can get this fate after the `earlier` one.
-    pub(crate) fn follows(self, earlier: Self) -> bool {
-        matches!((earlier, self), (Self::Unused, Self::Billed | Self::Void) | (Self::Billed, Self::Reversed))
-    }
-}
 
 /// One allowance of a [`Tail`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +30,30 @@ pub(crate) struct Remembered {
     pub(in crate::book) measured_streams: Bitmap,
     /// One bitmap for each of [`Note::REMEMBERED`].
     pub(in crate::book) notes: [Bitmap; NOTES],
+}
+
+impl Allowance {
+    /// Its terms and the fates of its tokens, for the rest of its late window. `min_stream_ms` is the campaign's.
+    pub(in crate::book) fn remembered(&self, min_stream_ms: u64, keeps_notes: bool) -> Remembered {
+        let Day { number: day, ends_ms } = self.first_day();
+        let mut remembered = Remembered {
+            number: self.number,
+            n: self.n,
+            price_micros: self.price_micros,
+            min_stream_ms: self.min_stream_ms.unwrap_or(min_stream_ms),
+            day,
+            next_day_ms: if self.issue_until_ms >= ends_ms { ends_ms } else { 0 },
+            until_s: (self.promised_until_ms() + self.late_window_ms).div_ceil(1_000),
+            states: vec![0; self.n.div_ceil(4) as usize],
+            measured_streams: self.measured_streams.clone(),
+            notes: Default::default(),
+        };
+        if keeps_notes {
+            remembered.notes = Note::REMEMBERED.map(|note| self.notes[note as usize].clone());
+        }
+        (0..self.n).for_each(|sequence| remembered.set_fate(sequence, self.fate(sequence)));
+        remembered
+    }
 }
 
 impl Remembered {

@@ -14,7 +14,7 @@ use super::{
     Replay, file_name, file_number,
     segment::{Layout, decode},
 };
-use crate::{ArchiveLink, BackupError, Manifest, store};
+use crate::{ArchiveLink, BackupError, Manifest, listing};
 
 /// The verified files that continue a backup. Shards are replayed one after the other, so that only one book is in memory.
 pub(crate) struct ArchiveReader {
@@ -33,7 +33,7 @@ impl ArchiveReader {
         cluster.complete_ms = manifest.begun_ms;
         let mut reader = Self { files: Vec::new(), cluster, torn_file: None };
         let Some(link) = &manifest.archive else { return Ok(reader) };
-        let Some(folder) = store::archive_folder(dir, manifest, link)? else { return Ok(reader) };
+        let Some(folder) = listing::archive_folder(dir, manifest, link)? else { return Ok(reader) };
         let Some(last) = last_number(&folder).map_err(BackupError::io(&folder))? else { return Ok(reader) };
         for number in link.first_file..=last {
             let path = folder.join(file_name(number));

@@ -4,11 +4,11 @@ use std::convert::Infallible;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::{ArchiveProgress, ScheduleEvent, Scheduler};
-use crate::{
-    BackupError, TargetError,
-    archive::writer::{ArchiveWriter, Round, SEGMENT_EVERY},
+use super::{
+    ArchiveProgress, ScheduleEvent, Scheduler,
+    archive_writer::{ArchiveWriter, Round, SEGMENT_EVERY},
 };
+use crate::{BackupError, TargetError};
 
 /// What the loop knows between two rounds.
 #[derive(Default)]

@@ -6,11 +6,12 @@ use andante_file_store::Target;
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{list, listing::archive_of, undamaged_manifest};
+use super::{list, undamaged_manifest};
 use crate::{
     ArchiveLink, BackupError, TargetError,
     archive::{file_name, file_number},
     files::{self, blocking},
+    names::archive_of,
 };
 
 /// The largest file that is read into memory. A segment has about 1 MiB for each shard at most, unless single commands are larger.

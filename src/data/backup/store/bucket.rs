@@ -10,8 +10,9 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
 };
 
-use super::listing::{backups, is_backup_name};
-use crate::{BackupError, MANIFEST, Manifest, StoredBackup, TargetError, files};
+use crate::{
+    BackupError, MANIFEST, Manifest, StoredBackup, TargetError, files, listing::backups, names::is_backup_name,
+};
 
 /// Larger files are uploaded in parts of at least this size, and one part is in memory at a time. S3 requires parts of
 /// at least 5 MiB.

@@ -1,7 +1,7 @@
 //! What monitoring and orchestrators ask over HTTP, besides the probes in `http`: `/metrics`, `/startedz` and
 //! `/servingz`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -12,9 +12,10 @@ use axum::{
 };
 use tokio::time::Instant;
 
-use super::serve::WARM_UP_MAX;
 use crate::node::Node;
 
+/// After this time a node serves even if its catalog is not in sync with every shard.
+pub(super) const WARM_UP_MAX: Duration = Duration::from_secs(10);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 #[derive(Clone)]

@@ -39,6 +39,7 @@ use super::{
     http,
     incoming::connections,
     jobs::JobsLayer,
+    monitor::WARM_UP_MAX,
     observer::CallObserver,
     opt_in::OptInHandler,
     outcome::OutcomeHandler,
@@ -49,9 +50,6 @@ use super::{
     track::TrackHandler,
 };
 use crate::node::Node;
-
-/// After this time a node serves even if its catalog is not in sync with every shard.
-pub(super) const WARM_UP_MAX: Duration = Duration::from_secs(10);
 
 /// How to serve.
 pub struct ServeConfig {

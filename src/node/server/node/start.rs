@@ -4,9 +4,9 @@
 use std::sync::{Arc, OnceLock, atomic::AtomicBool};
 
 use andante_actor::{
+    ShardArgs,
     node::{NodeMessage, NodeSupervisor, send_ticks},
     shard::{Role, ShardTable},
-    supervisor::ShardArgs,
     weeks::MarketWeeks,
 };
 use andante_base::{

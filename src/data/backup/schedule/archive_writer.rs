@@ -6,10 +6,11 @@ use andante_client::{CallError, Client};
 use andante_file_store::Target;
 use futures::{StreamExt as _, stream};
 
-use super::{Missed, Segment};
 use crate::{
     ArchiveLink, BackupError, TargetError,
-    store::{archives, listing::archive_name},
+    archive::{Missed, Segment},
+    names::archive_name,
+    store::archives,
 };
 
 /// The time between two segments. With the time for reading and storing one, a restore lacks less than ten seconds.

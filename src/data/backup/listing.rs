@@ -1,36 +1,24 @@
-//! Names the backups in a target, and decides which of them can be removed.
+//! Lists the backups in a target, finds their archives, and decides which backups can be removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::{Path, PathBuf},
+};
 
 use andante_campaign::day::DAY_MS;
-use jiff::{Timestamp, civil::DateTime, tz::Offset};
-use serde::Serialize;
+use andante_cluster::env::{Clock as _, SystemClock};
 
-use crate::Manifest;
+use crate::{
+    BackupError,
+    manifest::{ArchiveLink, MANIFEST, Manifest},
+    names::{StoredBackup, id_prefix, name},
+};
 
-/// The format of the time in a backup's name. With it, names sort by time.
-const TIME: &str = "%Y%m%dT%H%M%S%.3fZ";
-/// How many digits of the cluster's id a name contains.
-const CLUSTER_DIGITS: usize = 8;
 /// A backup that is dated more than this far in the future was made with a wrong clock.
 const FUTURE_MS: u64 = 300_000;
-/// The start of the name of an archive's folder. The rest has the form of a backup's name.
-const ARCHIVE_PREFIX: &str = "archive-";
 /// The first backup of each day, in UTC, is kept for this many days.
 const DAILY_KEPT_DAYS: u64 = 31;
-
-/// A backup in a target.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct StoredBackup {
-    /// The name of its folder.
-    pub name: String,
-    /// When the backup started according to the cluster's clock, in UTC milliseconds.
-    pub begun_ms: u64,
-    /// The first digits of the cluster's id.
-    pub cluster: String,
-    /// Whether it has a manifest. It has none if its upload or its removal was interrupted.
-    pub complete: bool,
-}
 
 impl StoredBackup {
     /// Returns the entry under which the backup with this manifest is stored.
@@ -39,55 +27,11 @@ impl StoredBackup {
         let name = name(manifest.begun_ms, &cluster);
         Self { name, begun_ms: manifest.begun_ms, cluster, complete: true }
     }
-
-    /// Parses the name of a folder. Returns `None` if a scheduler would not have chosen this name.
-    fn read(folder: &str, complete: bool) -> Option<Self> {
-        let (time, cluster) = folder.split_once('-')?;
-        let begun = DateTime::strptime(TIME, time).and_then(|time| Offset::UTC.to_timestamp(time)).ok()?;
-        let begun_ms = u64::try_from(begun.as_millisecond()).ok()?;
-        let is_id = cluster.len() == CLUSTER_DIGITS && cluster.bytes().all(|digit| digit.is_ascii_hexdigit());
-        let is_ours = is_id && name(begun_ms, cluster) == folder;
-        is_ours.then(|| Self { name: folder.to_owned(), begun_ms, cluster: cluster.to_owned(), complete })
-    }
-
-    /// Whether it is a backup of the cluster with this id.
-    pub fn is_of(&self, cluster_id: &str) -> bool {
-        self.cluster == id_prefix(cluster_id)
-    }
 }
 
 /// Whether a time is so far ahead of `now_ms` that one of the two clocks was wrong.
 pub(crate) fn is_in_the_future(begun_ms: u64, now_ms: u64) -> bool {
     begun_ms > now_ms.saturating_add(FUTURE_MS)
-}
-
-/// Whether a scheduler could have chosen this name for a backup.
-pub(crate) fn is_backup_name(folder: &str) -> bool {
-    StoredBackup::read(folder, true).is_some()
-}
-
-/// The name of the folder of an archive that begins at this time.
-pub(crate) fn archive_name(begun_ms: u64, cluster_id: &str) -> String {
-    format!("{ARCHIVE_PREFIX}{}", name(begun_ms, id_prefix(cluster_id)))
-}
-
-/// The time and the cluster in the name of an archive's folder, or `None` for any other name.
-pub(crate) fn archive_of(folder: &str) -> Option<StoredBackup> {
-    StoredBackup::read(folder.strip_prefix(ARCHIVE_PREFIX)?, true)
-}
-
-/// Whether a scheduler could have chosen this name for an archive.
-pub(crate) fn is_archive_name(folder: &str) -> bool {
-    archive_of(folder).is_some()
-}
-
-fn id_prefix(cluster_id: &str) -> &str {
-    cluster_id.get(..CLUSTER_DIGITS).unwrap_or(cluster_id)
-}
-
-fn name(begun_ms: u64, cluster: &str) -> String {
-    let time = i64::try_from(begun_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()).unwrap_or_default();
-    format!("{}-{cluster}", time.strftime(TIME))
 }
 
 /// The newest complete backup of a cluster, among those that are not dated in the future.
@@ -145,6 +89,57 @@ pub(crate) fn has_unrelated(kept: &[StoredBackup], manifest: &Manifest) -> bool 
 /// Lists the backups among some folders. The map says for each folder whether it has a manifest.
 pub(crate) fn backups(folders: BTreeMap<String, bool>) -> Vec<StoredBackup> {
     folders.iter().filter_map(|(folder, complete)| StoredBackup::read(folder, *complete)).collect()
+}
+
+pub(crate) fn list_directory(root: &Path) -> io::Result<Vec<StoredBackup>> {
+    let mut folders = BTreeMap::new();
+    for entry in std::fs::read_dir(root)? {
+        let entry = entry?;
+        if entry.path().is_dir() {
+            folders.insert(entry.file_name().to_string_lossy().into_owned(), entry.path().join(MANIFEST).is_file());
+        }
+    }
+    Ok(backups(folders))
+}
+
+/// Whether a backup is its cluster's newest.
+pub(crate) fn is_newest(stored: &[StoredBackup], manifest: &Manifest) -> bool {
+    let own: Vec<StoredBackup> = stored.iter().filter(|backup| backup.is_of(&manifest.cluster_id)).cloned().collect();
+    choose(&own, None, SystemClock::default().now_ms()).is_some_and(|newest| newest.begun_ms == manifest.begun_ms)
+}
+
+/// The name of the backup that its cluster made next.
+pub(crate) fn next_after<'a>(stored: &'a [StoredBackup], manifest: &Manifest) -> Option<&'a str> {
+    let later =
+        stored.iter().filter(|backup| backup.is_of(&manifest.cluster_id) && backup.begun_ms > manifest.begun_ms);
+    later.filter(|backup| backup.complete).min_by_key(|backup| backup.begun_ms).map(|backup| &*backup.name)
+}
+
+/// Whether an archive had ended before this later backup. An archive continues only the last backup that was made while it
+/// ran, so an earlier one is restored as it was made.
+pub(crate) fn has_ended(link: &ArchiveLink, next: Option<Manifest>) -> bool {
+    next.is_some_and(|next| next.archive.is_none_or(|other| other.folder != link.folder))
+}
+
+/// The local folder of the archive that continues the backup in `dir`. It lies in `dir` after a download, and otherwise
+/// beside it. The call blocks.
+pub(crate) fn archive_folder(
+    dir: &Path,
+    manifest: &Manifest,
+    link: &ArchiveLink,
+) -> Result<Option<PathBuf>, BackupError> {
+    if dir.join(&link.folder).is_dir() {
+        return Ok(Some(dir.join(&link.folder)));
+    }
+    let dir = dir.canonicalize().map_err(BackupError::io(dir))?;
+    let Some(root) = dir.parent() else { return Ok(None) };
+    let folder = root.join(&link.folder);
+    if !folder.is_dir() || !dir.ends_with(StoredBackup::of(manifest).name) {
+        return Ok(None);
+    }
+    let stored = list_directory(root).map_err(BackupError::io(root))?;
+    let next = next_after(&stored, manifest).and_then(|name| Manifest::read(&root.join(name)).ok());
+    Ok((is_newest(&stored, manifest) || has_ended(link, next)).then_some(folder))
 }
 
 #[cfg(test)]

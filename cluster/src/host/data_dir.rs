@@ -1,4 +1,4 @@
-//! The identity file of a node, and the lock on its data directory.
+//! A node's data directory: its folders, its lock and its identity file.
 
 use std::{
     fs::{self, File, Permissions, TryLockError},
@@ -21,6 +21,11 @@ use crate::{NodeId, host::error::StartError, proto::NodeIdentity, raft::codec::d
 pub(crate) fn format_of(feature_level: u32) -> u32 {
     feature_level.max(1)
 }
+
+pub(crate) const LOG_DIR: &str = "log";
+pub(crate) const STATE_DIR: &str = "state";
+pub(crate) const SNAPSHOT_DIR: &str = "snapshots";
+pub(crate) const OVERFLOW_DIR: &str = "overflow";
 
 const LOCK_FILE: &str = "LOCK";
 const IDENTITY_FILE: &str = "identity";

@@ -1,0 +1,81 @@
+//! The messages that a shard's supervisor receives from its node, its actors and its proposals.
+
+use andante_campaign::proto::{self, Holder};
+use andante_cluster::host::Leadership;
+use ractor::RpcReplyPort;
+
+/// Messages to a shard's supervisor.
+#[derive(Debug)]
+pub(crate) enum ShardMessage {
+    /// The node's tick.
+    Tick,
+    /// A request of a campaign's actor.
+    Request {
+        /// The campaign.
+        key: u64,
+        /// The request.
+        request: Box<ActorRequest>,
+    },
+    /// A tick's entry was applied, or not.
+    EntryDone(EntryResult),
+    /// A closing was applied, or not.
+    Closed {
+        /// The session in which it was proposed.
+        session: u64,
+    },
+    /// The pause after a failed entry is over.
+    Retry,
+    /// The timeout of draining is over.
+    GiveUp,
+    /// The shard's leadership changed.
+    Leadership(Leadership),
+    /// Make a campaign's actor panic; replies with its holder.
+    Crash(u64, RpcReplyPort<Option<Holder>>),
+    /// End all actors and give back their unissued tokens; replies when that is applied.
+    Drain(RpcReplyPort<()>),
+}
+
+/// What an actor asks its supervisor to do.
+#[derive(Debug, Default)]
+pub(crate) struct ActorRequest {
+    /// The epoch of the actor's holder.
+    pub(super) epoch: u64,
+    /// Grants for the next entry, with consecutive numbers.
+    pub(super) grants: Vec<proto::Grant>,
+    pub(super) shrinks: Vec<proto::Shrink>,
+    pub(super) checkpoint: Option<proto::Checkpoint>,
+    /// When to tick the actor again even without traffic, in UTC milliseconds.
+    pub(super) wake_ms: Option<u64>,
+    /// The actor can end, because its campaign has no traffic or was removed.
+    pub(super) idle: bool,
+    /// This is the actor's last request, after which the supervisor stops it.
+    pub(super) last: bool,
+}
+
+/// The outcome of proposing an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EntryOutcome {
+    /// Applied.
+    Applied,
+    /// Surely not applied.
+    NotApplied,
+    /// Applied or not; it may still be applied.
+    Unknown,
+    /// Surely not applied: the node is stopping.
+    Stopping,
+}
+
+/// The outcome of a tick's entry, with its content.
+#[derive(Debug)]
+pub(crate) struct EntryResult {
+    /// The session in which it was proposed.
+    pub(crate) session: u64,
+    /// Whether it was applied.
+    pub(crate) outcome: EntryOutcome,
+    /// Grants that actors requested.
+    pub(crate) grants: Vec<proto::Grant>,
+    /// Grants for interim holders.
+    pub(crate) interim_grants: Vec<proto::Grant>,
+    /// Shrinks.
+    pub(crate) shrinks: Vec<proto::Shrink>,
+}
