@@ -40,7 +40,7 @@ pub use self::{
 };
 use crate::{
     book::keys::{TRACK_MASK, track_key},
-    proto::{Campaign, Change, PastHistory, Plan},
+    proto::{Campaign, Change, PastHistory, Plan, Spec},
 };
 
 /// The day whose row has the sum of an opt-in part's days that are no longer kept one by one.
@@ -55,6 +55,8 @@ pub struct SpendHistory {
     pub opening: Option<Opening>,
     /// The latest changes, oldest first.
     pub changes: Vec<Change>,
+    /// The settings with their tracks, if `campaign` lacks those.
+    pub(super) whole_spec: Option<Arc<Spec>>,
     rows: Rows,
     recent: Arc<Recent>,
     former_tracks: Vec<String>,
@@ -120,7 +122,16 @@ impl SpendHistory {
         let mut rows = Rows::decode(&past.rows)?;
         rows.merge(&recent.rows);
         let opening = Some(opening).filter(|opening| !opening.tally.is_empty());
-        Ok(Self { campaign, opening, changes, rows, recent, former_tracks: past.former_tracks, by_span })
+        Ok(Self {
+            campaign,
+            opening,
+            changes,
+            whole_spec: None,
+            rows,
+            recent,
+            former_tracks: past.former_tracks,
+            by_span,
+        })
     }
 
     /// The name of the campaign.
@@ -165,7 +176,8 @@ impl SpendHistory {
 
     /// The ids of its present and former tracks, by the bits of their hashes that tokens have.
     pub fn tracks(&self) -> BTreeMap<u64, &str> {
-        let tracks = self.campaign.spec.iter().flat_map(|spec| &spec.tracks).chain(&self.former_tracks);
+        let spec = self.whole_spec.as_deref().or(self.campaign.spec.as_ref());
+        let tracks = spec.into_iter().flat_map(|spec| &spec.tracks).chain(&self.former_tracks);
         tracks.map(|track| (track_key(track) & TRACK_MASK, track.as_str())).collect()
     }
 
