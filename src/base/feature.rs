@@ -31,6 +31,9 @@ pub const PROPOSALS: u32 = 9;
 /// From this level on nodes serve snapshots and logs for the archive, and a restore keeps the old cluster's tokens.
 pub const ARCHIVE: u32 = 9;
 
+/// From this level on every node answers the read that asks whether a write request was applied.
+pub const EARLIER_REPLIES: u32 = 9;
+
 /// What helps if the cluster's level is too low. It fits both a held upgrade and a cluster with older nodes.
 pub const FINISH_UPGRADE: &str =
     "Run `andante cluster finalize`, which finishes the upgrade or names a node that still runs an older program";

@@ -1,6 +1,6 @@
 //! Reads what an owner has booked from all shards. [`credit`](andante_rules::credit) explains the steps.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use andante_api::v1::{ReportDimension, ReportFigures, ReportRow};
 use andante_base::{
@@ -18,9 +18,7 @@ use andante_rules::{credit::Credit as _, level_5::Level5Credit as _, open_budget
 use futures::future::try_join_all;
 use tokio::time::{Instant, timeout_at};
 
-use super::{
-    CampaignView, ListFilter, ListQuery, Management, ReadError, ReportError, WriteError, shard_client::unavailable,
-};
+use super::{ListFilter, ListQuery, Management, ReadError, ReportError, WriteError, shard_client::unavailable};
 
 /// The campaigns that are read at once.
 const PAGE_CAMPAIGNS: usize = 1_000;
@@ -40,24 +38,16 @@ impl Management {
         Ok(try_join_all(shards.map(raise)).await?.iter().map(|reply| reply.fence).fold(stamp, u64::max))
     }
 
-    /// Visits all campaigns of these owners in the order of their names, in whatever form an earlier release has stored
-    /// the owner's name.
-    pub(crate) async fn for_each_of(
-        &self,
-        owners: Vec<String>,
-        deadline: Instant,
-        mut visit: impl FnMut(&CampaignView) + Send,
-    ) -> Result<(), ReadError> {
-        if owners.is_empty() {
-            return Ok(());
-        }
-        let owners = owners.iter().map(|owner| owners::normal(owner).into_owned()).collect();
+    /// Reads the ledgers of an owner's campaigns, in whatever form an earlier release has stored the owner's name.
+    async fn ledgers_of(&self, owner: &str, deadline: Instant) -> Result<Vec<Arc<Campaign>>, ReadError> {
+        let owners = vec![owners::normal(owner).into_owned()];
         let filter = ListFilter { owners, any_spelling: true, ..ListFilter::default() };
-        let mut query = ListQuery { filter, limit: PAGE_CAMPAIGNS, ..ListQuery::default() };
+        let mut query = ListQuery { filter, limit: PAGE_CAMPAIGNS, ledgers_only: true, ..ListQuery::default() };
+        let mut ledgers = Vec::new();
         loop {
             let page = self.campaigns.list(&query, deadline).await?;
-            page.views.iter().for_each(&mut visit);
-            let Some(last) = page.next else { return Ok(()) };
+            ledgers.extend(page.views.into_iter().map(|view| view.campaign));
+            let Some(last) = page.next else { return Ok(ledgers) };
             query.after = last;
         }
     }
@@ -72,23 +62,13 @@ impl Management {
         deadline: Instant,
     ) -> Result<(OwnerCount, Vec<String>), ReadError> {
         let mut record = record.clone();
-        let mut campaigns = Vec::new();
-        self.for_each_of(vec![record.name.clone()], deadline, |view| {
+        let campaigns = self.ledgers_of(&record.name, deadline).await?;
+        for campaign in &campaigns {
             count.campaigns += 1;
-            let Some(spec) = &view.campaign.spec else { return };
-            record.add_spelling(&spec.owner);
-            if with_money {
-                let Campaign { state, settled_micros, .. } = *view.campaign;
-                // The open budget depends on nothing else, and the lists would make a campaign large.
-                campaigns.push(Campaign {
-                    spec: Some(spec.without_tracks()),
-                    state,
-                    settled_micros,
-                    ..Campaign::default()
-                });
+            if let Some(spec) = &campaign.spec {
+                record.add_spelling(&spec.owner);
             }
-        })
-        .await?;
+        }
         if !with_money {
             return Ok((count, record.spellings));
         }

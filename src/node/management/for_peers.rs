@@ -19,6 +19,7 @@ impl Management {
                 &[self.shards.shard_of(name)][..]
             }
             Read::Changes(changes) => &[self.shards.shard_of(&changes.name)][..],
+            Read::EarlierReply(request) => &[self.shards.shard_of(&request.name)][..],
             Read::OptInParts(opt_in_parts) => &[ShardId(opt_in_parts.shard)][..],
             Read::Report(report) => &[ShardId(report.shard)][..],
             Read::Feed(feed) => &[ShardId(feed.shard)][..],
@@ -74,6 +75,10 @@ impl Management {
             }
             Read::OptInParts(opt_in_parts) => {
                 response.opt_in_parts = self.opt_in_parts.opt_in_parts_here(opt_in_parts).await;
+                Vec::new()
+            }
+            Read::EarlierReply(request) => {
+                response.earlier_reply = self.campaigns.earlier_reply_here(request);
                 Vec::new()
             }
             Read::Changes(changes) => {

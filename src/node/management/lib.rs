@@ -3,7 +3,7 @@
 //! [`requests`] decides what each call of the API does. It uses the subjects below, which [`Management`] joins. They
 //! reach the shards through the `shard_client`, which sends a `peer_read`. `for_peers` answers on the other side.
 //!
-//! - `writes` creates and changes campaigns through the log.
+//! - `writes` creates and changes campaigns through the log, and `repeats` finds out whether a request was applied before.
 //! - `reads` answers linearizable reads. It adds an explanation to each campaign.
 //! - `list` collects a page of campaigns from all shards, each of which it reads with a `scan`.
 //! - `checklist` collects the facts about one campaign's delivery.
@@ -45,6 +45,7 @@ mod peer_read;
 mod projection;
 mod reads;
 mod register;
+mod repeats;
 pub mod reports;
 pub mod requests;
 mod restrictions;

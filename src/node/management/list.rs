@@ -1,6 +1,6 @@
 //! Collects one page of campaigns from all shards. Each leader sends its first campaigns, and this node merges them.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use andante_actor::shard::Shard;
 use andante_api::v1::{CampaignOrder, CampaignPhase, ListTotals};
@@ -43,6 +43,8 @@ pub struct ListQuery {
     pub with_totals: bool,
     /// Whether shards that do not answer are left out. Otherwise they fail the list.
     pub may_miss_shards: bool,
+    /// Whether each campaign needs only its key, its state, its billed money and its settings without the tracks.
+    pub ledgers_only: bool,
 }
 
 /// The place of a campaign in a list. The default comes before every campaign.
@@ -196,9 +198,13 @@ impl Campaigns {
         let mut totals = ListTotals::default();
         // Returns whether the part has room for another campaign.
         let mut add = |rank, campaign: &CampaignState| {
-            // Lists leave out a campaign's remembered requests.
-            let entry =
-                Entry::new(rank, self.view(proto::Campaign { requests: Vec::new(), ..campaign.to_proto() }), query);
+            let view = if query.ledgers_only {
+                CampaignView::plain(Arc::new(ledger_of(campaign)), "")
+            } else {
+                // Lists leave out a campaign's remembered requests.
+                self.view_of(proto::Campaign { requests: Vec::new(), ..campaign.to_proto() }, Some(campaign))
+            };
+            let entry = Entry::new(rank, view, query);
             bytes += entry.bytes();
             entries.push(entry);
             entries.len() < query.limit && bytes < PAGE_BYTES
@@ -250,6 +256,17 @@ impl Campaigns {
         // A replica that was removed during the scan looks empty, so the result would be incomplete.
         let is_whole = confirmed.iter().all(|replica| self.topology.host.still_has(replica));
         if is_whole { Part { shards, entries, total, totals } } else { Part::default() }
+    }
+}
+
+/// What [`ListQuery::ledgers_only`] asks for.
+fn ledger_of(campaign: &CampaignState) -> proto::Campaign {
+    proto::Campaign {
+        key: campaign.key,
+        spec: Some(campaign.spec.without_tracks()),
+        state: campaign.state.into(),
+        settled_micros: campaign.ledger.settled_micros(),
+        ..proto::Campaign::default()
     }
 }
 
@@ -333,13 +350,15 @@ impl ListQuery {
             descending: list.descending,
             with_totals: list.with_totals,
             may_miss_shards: false,
+            ledgers_only: list.ledgers_only,
         }
     }
 }
 
 impl List {
     fn to_wire(&self) -> v1::ListCampaigns {
-        let ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, .. } = self.query.clone();
+        let ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, ledgers_only, .. } =
+            self.query.clone();
         let (label, label_value) = filter.label.unwrap_or_default();
         v1::ListCampaigns {
             shards: self.shards.iter().map(|shard| shard.0).collect(),
@@ -361,6 +380,7 @@ impl List {
             order: if ranked_at_ms.is_none() || order == CampaignOrder::Behind { 0 } else { order.into() },
             descending,
             with_totals,
+            ledgers_only,
         }
     }
 }

@@ -37,6 +37,8 @@ pub enum Read {
     Counts(v1::ReadCounts),
     /// Accounts of one shard.
     Accounts(v1::ReadAccounts),
+    /// What has become of a write request.
+    EarlierReply(v1::ReadEarlierReply),
 }
 
 impl Read {
@@ -56,6 +58,7 @@ impl Read {
             Wire::Decisions(take) => Read::Decisions(take),
             Wire::Counts(counts) => Read::Counts(counts),
             Wire::Accounts(accounts) => Read::Accounts(accounts),
+            Wire::EarlierReply(request) => Read::EarlierReply(request),
             Wire::List(list) => Read::List(list),
         })
     }
@@ -91,6 +94,7 @@ impl Read {
             Read::Decisions(take) => Wire::Decisions(take.clone()),
             Read::Counts(counts) => Wire::Counts(counts.clone()),
             Read::Accounts(accounts) => Wire::Accounts(accounts.clone()),
+            Read::EarlierReply(request) => Wire::EarlierReply(request.clone()),
             Read::List(list) => Wire::List(list.clone()),
         };
         v1::ReadCampaignsRequest { read: Some(read) }

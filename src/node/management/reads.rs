@@ -6,9 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use andante_actor::{cell::HolderState, shard::Shard};
+use andante_actor::cell::HolderState;
 use andante_base::work::checkpoint;
-use andante_campaign::{goal::Goal, pacing::Settings, proto, token::campaign_key};
+use andante_campaign::{book::CampaignState, goal::Goal, pacing::Settings, proto, token::campaign_key};
 use andante_cluster::{ShardId, host::Confirmed};
 use andante_router::peer::v1;
 use futures::{StreamExt as _, future::join_all, stream};
@@ -124,7 +124,7 @@ impl Campaigns {
         let key = campaign_key(name);
         let shard = self.topology.shards.get(self.topology.host.shard_of(key))?;
         let campaign = shard.book().stored(key)?.state();
-        (campaign.spec.name == name).then(|| self.view(campaign.to_proto()))
+        (campaign.spec.name == name).then(|| self.view_of(campaign.to_proto(), Some(&campaign)))
     }
 
     /// The campaign of this name that was deleted last, from the local replica.
@@ -135,13 +135,7 @@ impl Campaigns {
     pub(super) fn deleted_here(&self, name: &str) -> Option<CampaignView> {
         let shard = self.topology.shards.get(self.shards.shard_of(name))?;
         let campaign = shard.book().deleted_campaign(name).cloned()?;
-        Some(CampaignView {
-            campaign,
-            open_allowances: 0,
-            explanation: "deleted".into(),
-            planned_micros: None,
-            attention: None,
-        })
+        Some(CampaignView::plain(campaign, "deleted"))
     }
 
     pub(super) fn pacing_here(&self, name: &str) -> Option<PacingView> {
@@ -171,10 +165,18 @@ impl Campaigns {
     }
 
     /// Adds the number of open allowances, the plan and the explanation to a campaign's record.
-    pub(super) fn view(&self, mut campaign: proto::Campaign) -> CampaignView {
+    pub(super) fn view(&self, campaign: proto::Campaign) -> CampaignView {
         let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
-        let open = |shard: &Arc<Shard>| shard.book().stored(campaign.key).map_or(0, |c| c.open_allowances() as u32);
-        let open_allowances = shard.map_or(0, open);
+        // The book's lock must be released before the campaign is judged.
+        let stored = shard.and_then(|shard| shard.book().stored(campaign.key));
+        let state = stored.map(|stored| stored.state());
+        self.view_of(campaign, state.as_deref())
+    }
+
+    /// Does the same with the campaign's state in the local replica, which the caller has already read.
+    pub(super) fn view_of(&self, mut campaign: proto::Campaign, state: Option<&CampaignState>) -> CampaignView {
+        let shard = self.topology.shards.get(self.topology.host.shard_of(campaign.key));
+        let open_allowances = state.map_or(0, |state| state.open.len() as u32);
         let disk_full = self.topology.host.disk_full();
         let now_ms = self.topology.clock.now_ms();
         let shard = shard.map(|shard| &**shard);
@@ -184,14 +186,12 @@ impl Campaigns {
         let blocked = blocked.or_else(|| explanation::why_unlimited(opt_in_part?, &self.cluster_settings.get()));
         let mut explanation = explanation::explain(&campaign, shard, blocked, disk_full, now_ms);
         let mut attention = None;
-        // The book's lock must be released before the campaign is judged.
-        let state = shard.and_then(|shard| Some(shard.book().stored(campaign.key)?.state()));
         if campaign.state() == proto::State::Active
             && let Some((shard, state)) = shard.zip(state)
             && (state.incarnation, state.revision) == (campaign.incarnation, campaign.revision)
         {
-            attention = self.attention(&state, shard, now_ms);
-            explanation = self.course(&state, shard).reconcile(explanation);
+            attention = self.attention(state, shard, now_ms);
+            explanation = self.course(state, shard).reconcile(explanation);
         }
         let explanation = explanation.into();
         let planned_micros = campaign.spec.as_ref().zip(shard).and_then(|(spec, shard)| {

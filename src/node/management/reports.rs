@@ -31,6 +31,17 @@ pub struct CampaignView {
 }
 
 impl CampaignView {
+    /// A view that knows nothing about the campaign's delivery.
+    pub(crate) fn plain(campaign: Arc<proto::Campaign>, explanation: &str) -> Self {
+        Self {
+            campaign,
+            open_allowances: 0,
+            explanation: explanation.to_owned(),
+            planned_micros: None,
+            attention: None,
+        }
+    }
+
     /// Whether the caller may see this campaign.
     pub fn is_visible_to(&self, caller: &proto::Caller) -> bool {
         self.campaign.spec.as_ref().is_some_and(|spec| caller.covers(&spec.owner))

@@ -250,7 +250,7 @@ impl Campaigns {
 
     /// The view of a campaign after a write. Its leader knows more than the reply to the write contains; if it does not
     /// answer in time, the reply is enough.
-    async fn view_after(&self, campaign: proto::Campaign, deadline: Instant) -> CampaignView {
+    pub(super) async fn view_after(&self, campaign: proto::Campaign, deadline: Instant) -> CampaignView {
         let shard = self.topology.host.shard_of(campaign.key);
         if self.topology.shards.leader(shard) != Some(self.topology.me) {
             let name = campaign.spec.as_ref().map(|spec| spec.name.as_str()).unwrap_or_default();
@@ -279,6 +279,12 @@ impl Campaigns {
 }
 
 impl WriteError {
+    /// A refusal that the node gives in the book's place, because of the campaign that it has read.
+    pub(super) fn refused(refusal: Refusal, detail: &str, found: &CampaignView) -> Self {
+        let campaign = Some(Box::new(proto::Campaign::clone(&found.campaign)));
+        Self::Refused { refusal, detail: detail.to_owned(), lowest_budget_micros: 0, campaign }
+    }
+
     /// Turns a refusal into an error.
     pub(super) fn unless_applied(reply: proto::Reply) -> Result<proto::Reply, Self> {
         match reply.refusal() {

@@ -1,10 +1,20 @@
 //! What callers ask for once, for another thing with the same id, and for very much.
 
-use andante_api::{reason, v1};
+use andante_api::{
+    reason,
+    v1::{self, campaign_service_client::CampaignServiceClient, track_service_client::TrackServiceClient},
+};
 use prost::Message as _;
 use tonic::Code;
 
-use andante_testkit::served::{Served, spec, why};
+use andante_base::{
+    feature::{FEATURE_LEVEL, PREVIOUS_RELEASE},
+    settings::Settings,
+};
+use andante_testkit::{
+    served::{Served, spec, why},
+    trio::Trio,
+};
 
 fn update(request_id: &str, path: &str, new: v1::CampaignSpec) -> v1::UpdateCampaignRequest {
     v1::UpdateCampaignRequest {
@@ -50,6 +60,46 @@ async fn another_request_with_a_used_id_is_refused_and_a_repeated_one_is_not() {
     let there = client.get_campaign(get).await.expect("is there").into_inner().campaign.expect("a campaign");
     assert_eq!(there.etag, second.etag, "nothing was changed");
     served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_node_recognises_a_repeated_request_that_it_would_now_refuse_also_during_an_upgrade() {
+    for level in [PREVIOUS_RELEASE, FEATURE_LEVEL] {
+        let trio = Trio::of_level(level, 1, Settings::default()).await;
+        let apis = [trio.serve(0).await, trio.serve(1).await, trio.serve(2).await];
+        let mut clients = apis.each_ref().map(|api| CampaignServiceClient::new(api.channel.clone()));
+        let create = |id: &str| v1::CreateCampaignRequest { request_id: id.into(), spec: Some(spec("c1")) };
+        let created = clients[0].create_campaign(create("create")).await.expect("creates").into_inner();
+        let etag = created.campaign.expect("a campaign").etag;
+        let raise = |id: &str, budget_micros| v1::UpdateCampaignRequest {
+            etag: etag.clone(),
+            ..update(id, "budget_micros", v1::CampaignSpec { budget_micros, ..Default::default() })
+        };
+        clients[0].update_campaign(raise("raise", 200_000_000)).await.expect("changes");
+        // From now on the etag is stale, and no campaign with this track is admitted.
+        let ineligible = v1::TrackUpdate { track_id: "track-c1".into(), eligible: Some(false), ..Default::default() };
+        let put = v1::PutTracksRequest { tracks: vec![ineligible], ..Default::default() };
+        TrackServiceClient::new(apis[0].channel.clone()).put_tracks(put).await.expect("registers");
+
+        for client in &mut clients {
+            client.create_campaign(create("create")).await.expect("is the same request");
+            assert_eq!(why(client.create_campaign(create("new")).await).1, reason::ALREADY_EXISTS);
+            let again = client.update_campaign(raise("raise", 200_000_000)).await.expect("is the same request");
+            assert!(again.into_inner().warnings.concat().contains("already applied"));
+            assert_eq!(why(client.update_campaign(raise("raise", 300_000_000)).await).1, reason::REQUEST_REUSED);
+            assert_eq!(why(client.update_campaign(raise("new", 300_000_000)).await).1, reason::STALE_ETAG);
+        }
+
+        let delete = v1::DeleteCampaignRequest { name: "c1".into(), request_id: "delete".into(), ..Default::default() };
+        assert_eq!(clients[0].delete_campaign(delete).await.expect("deletes").into_inner().campaign, None);
+        for client in &mut clients {
+            assert_eq!(why(client.create_campaign(create("create")).await).1, reason::GONE);
+            assert_eq!(why(client.create_campaign(create("new")).await).0, Code::InvalidArgument);
+            assert_eq!(why(client.update_campaign(raise("raise", 200_000_000)).await).1, reason::GONE);
+            assert_eq!(why(client.update_campaign(raise("raise", 300_000_000)).await).1, reason::REQUEST_REUSED);
+            assert_eq!(why(client.update_campaign(raise("new", 300_000_000)).await).1, reason::NOT_FOUND);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ mod content;
 use andante_api::{settings, v1};
 use andante_base::{owners, work::checkpoint};
 use andante_campaign::{
-    proto::{self, Caller, Content},
+    proto::{self, Caller, Content, Operation, Refusal},
     request::Asked,
     version::Version,
 };
@@ -54,16 +54,20 @@ pub async fn create(
     };
     let view = match admitted {
         Ok(view) => view,
-        // This request may have been applied when it still fitted. A write with the stamp 0 only finds that out.
+        // This request may have been applied when it still fitted.
         Err(refusal) => {
-            let found = management.campaigns.find(&spec.name, deadline).await?.seen_by(caller);
-            if found.campaign.is_none() && found.deleted.is_none() {
-                return Err(refusal);
-            }
-            match create(Some(0)).await {
-                Err(WriteError::Refused { refusal: proto::Refusal::Fenced, .. }) => return Err(refusal),
-                answered => answered?,
-            }
+            let applied = management.campaigns.applied_before(asked, Operation::Create, &spec.name, deadline).await?;
+            let Some(view) = applied else {
+                // A name that is taken is the more useful reason.
+                return match management.campaigns.find(&spec.name, deadline).await?.seen_by(caller).campaign {
+                    Some(other) => {
+                        Err(WriteError::refused(Refusal::AlreadyExists, "a campaign of this name exists", &other)
+                            .into())
+                    }
+                    None => Err(refusal),
+                };
+            };
+            view
         }
     };
     Ok(v1::CreateCampaignResponse { campaign: Some(shown(management, &view)), warnings })
@@ -110,7 +114,17 @@ pub async fn list(
     let filter = filter(request, caller);
     let may_miss_shards = request.allow_missing_shards;
     let ranked_at_ms = ranked_ms.or(with_totals.then_some(now_ms));
-    let query = ListQuery { filter, after, limit, ranked_at_ms, order, descending, with_totals, may_miss_shards };
+    let query = ListQuery {
+        filter,
+        after,
+        limit,
+        ranked_at_ms,
+        order,
+        descending,
+        with_totals,
+        may_miss_shards,
+        ledgers_only: false,
+    };
     let listed = management.campaigns.list(&query, deadline).await?;
     let mut campaigns = Vec::with_capacity(listed.views.len());
     for view in listed.views {
@@ -269,6 +283,7 @@ pub async fn update(
     let paths = mask::campaign_paths(request.update_mask.as_ref()).map_err(ApiError::Invalid)?;
     let asked = Asked { id: &request.request_id, content: Some(content::of(new, Some(paths))), caller: Some(&caller) };
     let admission = Admission::in_batch(management, &caller, &request.batch_id);
+    let applied_before = || management.campaigns.applied_before(asked, Operation::Update, &new.name, deadline);
     let mut tries = 0;
     loop {
         tries += 1;
@@ -277,16 +292,10 @@ pub async fn update(
             changes::check_not_deleted(request.base.as_ref(), &found, &caller)?;
         }
         let Some(view) = found.campaign else {
-            if request.request_id.is_empty() {
-                return Err(missing(&new.name, found.deleted.as_ref()));
-            }
-            // The book knows whether it applied this request before the campaign was deleted. It refuses settings
-            // without a billable kind, so that this question changes nothing.
-            let nothing = proto::Spec { name: new.name.clone(), ..proto::Spec::default() };
-            match management.campaigns.update(asked, nothing, expected, deadline).await {
-                Err(WriteError::Refused { refusal: proto::Refusal::Invalid, .. }) if tries < UPDATE_TRIES => continue,
-                answered => return Ok(repeated(management, &answered?.0)),
-            }
+            return match applied_before().await? {
+                Some(view) => Ok(repeated(management, &view)),
+                None => Err(missing(&new.name, found.deleted.as_ref())),
+            };
         };
         // Every campaign in the book has settings.
         let old = view.campaign.spec.as_ref().ok_or(ApiError::Internal)?;
@@ -303,21 +312,23 @@ pub async fn update(
         let changes = mask::changes(&old_wire, &merged);
         let caller = Caller { changes: mask::logged(&old_wire, &merged), ..caller.clone() };
         let read = Version::of(&view.campaign);
-        let mut same_id = view.campaign.requests.iter().filter(|applied| applied.id == request.request_id);
-        let is_retry =
-            same_id.any(|applied| applied.content.is_some() || applied.operation() == proto::Operation::Update);
-        let (from, booking) = if expected.admits(read) && !is_retry {
-            admitted?;
-            (read, admission.booking(Some(&view.campaign), &spec))
-        } else {
-            // Nothing was admitted, so the book may only answer that the request is repeated or stale.
-            (Version { revision: u64::MAX, ..read }, None)
-        };
+        // A repeated request gets its earlier answer, even if its etag is stale by now or it would no longer be admitted.
+        let is_known_id = view.campaign.requests.iter().any(|applied| applied.id == request.request_id);
+        if (is_known_id || !expected.admits(read))
+            && let Some(view) = applied_before().await?
+        {
+            return Ok(repeated(management, &view));
+        }
+        if !expected.admits(read) {
+            return Err(WriteError::refused(Refusal::StaleRevision, "the etag is stale", &view).into());
+        }
+        admitted?;
+        let booking = admission.booking(Some(&view.campaign), &spec);
         let caller = &caller;
         let spec = &spec;
         let update = |stamp| async move {
             let caller = Caller { stamp, ..caller.clone() };
-            management.campaigns.update(Asked { caller: Some(&caller), ..asked }, spec.clone(), from, deadline).await
+            management.campaigns.update(Asked { caller: Some(&caller), ..asked }, spec.clone(), read, deadline).await
         };
         match admission.book(booking, deadline, update).await {
             Ok((view, true)) => return Ok(repeated(management, &view)),
@@ -329,7 +340,7 @@ pub async fn update(
                     changes,
                 });
             }
-            Err(WriteError::Refused { refusal: proto::Refusal::StaleRevision, .. })
+            Err(WriteError::Refused { refusal: Refusal::StaleRevision, .. })
                 if expected == Version::ANY && tries < UPDATE_TRIES => {}
             Err(error) => return Err(error.into()),
         }

@@ -179,7 +179,7 @@ pub struct ReadCampaignsRequest {
     /// Exactly one.
     #[prost(
         oneof = "read_campaigns_request::Read",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15, 40, 41"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 15, 40, 41, 42"
     )]
     pub read: ::core::option::Option<read_campaigns_request::Read>,
 }
@@ -227,7 +227,29 @@ pub mod read_campaigns_request {
         /// Accounts of one shard.
         #[prost(message, tag = "41")]
         Accounts(super::ReadAccounts),
+        /// What has become of a write request. Feature level 9.
+        #[prost(message, tag = "42")]
+        EarlierReply(super::ReadEarlierReply),
     }
+}
+/// Asks whether a book knows the id of a write request.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadEarlierReply {
+    /// The name of the campaign.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The id of the request.
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+    /// What the request does.
+    #[prost(enumeration = "::andante_campaign::proto::Operation", tag = "3")]
+    pub operation: i32,
+    /// What it asks for.
+    #[prost(message, optional, tag = "4")]
+    pub content: ::core::option::Option<::andante_campaign::proto::Content>,
+    /// The owners that the caller is bound to. Empty means all owners.
+    #[prost(string, repeated, tag = "5")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Selects counts for a forecast.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -608,6 +630,10 @@ pub struct ListCampaigns {
     /// Whether the reply has the totals of a ranked list.
     #[prost(bool, tag = "20")]
     pub with_totals: bool,
+    /// Whether each campaign needs only its key, state, billed money and settings without tracks. A node below feature level 9
+    /// sends everything.
+    #[prost(bool, tag = "21")]
+    pub ledgers_only: bool,
 }
 /// What was read.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -663,6 +689,9 @@ pub struct ReadCampaignsResponse {
     /// A part of the accounts, if the request asked for it.
     #[prost(message, optional, tag = "41")]
     pub accounts: ::core::option::Option<AccountsPart>,
+    /// The reply to a repetition of the request, if the request asked for it and the book knows its id.
+    #[prost(message, optional, tag = "42")]
+    pub earlier_reply: ::core::option::Option<::andante_campaign::proto::Reply>,
 }
 /// What a scheduled or running campaign has delivered and still has to deliver. Amounts are plays, and lengths of time are
 /// weighted by the usual traffic of each hour.
