@@ -122,17 +122,20 @@ impl Campaigns {
         let catalog = self.topology.catalog.pin();
         let now_ms = self.topology.clock.agreed_ms();
         let entries: &[Entry] = catalog.entries(track).map_or(&[], AsRef::as_ref);
-        let mut promotion = Promotion::default();
-        for entry in entries {
-            let settings = &*entry.cell.view().settings;
-            let is_own = *settings.owner == *owner || owners::normal(&settings.owner) == owners::normal(owner);
-            if settings.active && settings.end_ms > now_ms && is_own {
-                promotion.is_opted_in |= settings.goal == GoalKind::OptIn;
-                promotion.is_booked |= settings.goal != GoalKind::OptIn;
-            }
+        Promotion {
+            is_booked: entries.iter().any(|entry| promotes(&entry.cell, owner, false, now_ms)),
+            is_opted_in: entries.iter().any(|entry| promotes(&entry.cell, owner, true, now_ms)),
         }
-        promotion
     }
+}
+
+/// Whether a cell belongs to an active opt-in, or else to an active campaign, of this owner.
+fn promotes(cell: &Cell, owner: &str, as_opt_in: bool, now_ms: u64) -> bool {
+    let settings = &*cell.view().settings;
+    if (settings.goal == GoalKind::OptIn) != as_opt_in || !settings.active || settings.end_ms <= now_ms {
+        return false;
+    }
+    *settings.owner == *owner || owners::normal(&settings.owner) == owners::normal(owner)
 }
 
 /// Collects the counts of all nodes, and runs the model of forecasts.
@@ -190,10 +193,14 @@ impl Forecasts {
         let ledger = booked.map(|booked| (booked.settled_micros, booked.counters.unwrap_or_default()));
         let mut campaign = Campaign::new(spec, ledger.unwrap_or_default(), allowed, self.week(&spec.markets), now_ms);
         if !campaign.bidder.is_opt_in {
-            for &track in &campaign.bidder.tracks {
+            for tracks in campaign.bidder.tracks.chunks(AT_ONCE) {
                 checkpoint().await;
-                if self.campaigns.promotion_of(&spec.owner, track).is_opted_in {
-                    campaign.opted_in.push(track);
+                let catalog = self.topology.catalog.pin();
+                for &track in tracks {
+                    let entries: &[Entry] = catalog.entries(track).map_or(&[], AsRef::as_ref);
+                    if entries.iter().any(|entry| promotes(&entry.cell, &spec.owner, true, now_ms)) {
+                        campaign.opted_in.push(track);
+                    }
                 }
             }
             campaign.opted_in.sort_unstable();

@@ -7,7 +7,7 @@ use std::{future::ready, sync::Arc};
 
 use andante_api::v1::{GetReportResponse, ReportDimension};
 use andante_base::work::checkpoint;
-use andante_campaign::{book::StoredHistory, history::SpendHistory, lift::Lift, proto::Caller, request::admits};
+use andante_campaign::{history::SpendHistory, lift::Lift, proto::Caller, request::admits};
 use andante_cluster::ShardId;
 use andante_router::{
     peer::v1::{ChangesPart, ReadCampaignsResponse, ReadChanges, ReadReport, ReportPart},
@@ -203,11 +203,9 @@ impl Reports {
             report.add_first_statement(query, shard.book().first_statement_day(&query.owners));
         }
         let needs_artists = query.detail == i32::from(ReportDimension::Artist);
-        let needs_tracks = needs_artists || query.detail == i32::from(ReportDimension::Track);
-        let read = if needs_tracks { StoredHistory::read } else { StoredHistory::read_without_tracks };
         for (position, stored) in histories.iter().enumerate() {
             checkpoint().await;
-            let (mut history, mut state) = read(stored);
+            let (mut history, mut state) = stored.read_without_tracks();
             let is_former = state.as_ref().is_some_and(|state| !admits(&query.owners, &state.spec.owner));
             if query.exposures || is_former && query.days.is_some() {
                 // The tokens and the history must be of one moment, or a play in between would count in neither.
@@ -217,7 +215,9 @@ impl Reports {
                     report.add_exposure(query, &state.spec, book.exposure(&state, &query.owners, query.now_ms));
                 }
                 drop(book);
-                (history, state) = read(current.as_ref().unwrap_or(stored));
+                if let Some(current) = current {
+                    (history, state) = current.read_without_tracks();
+                }
             }
             if query.lift {
                 match is_owned_by(&history, &query.owners) {

@@ -12,6 +12,7 @@ use andante_campaign::{
     spec::wrong_track,
 };
 use andante_formats::value::{self, clean, fold};
+use xxhash_rust::xxh3::xxh3_128;
 
 /// The tracks that one shard holds. They take about 500 MB on each of its replicas.
 const SHARD_TRACKS_MAX: u64 = 2_000_000;
@@ -174,7 +175,8 @@ pub struct Lookup {
     pub has_register: bool,
     /// Whether the register has had no room for all the former tracks that were asked for.
     pub lacks_former: bool,
-    by_id: BTreeMap<String, Track>,
+    /// The tracks by a hash of their ids. Comparing the ids themselves would follow a pointer at each step of a search.
+    by_id: BTreeMap<u128, Track>,
     /// The ids for each ISRC that was asked for.
     by_isrc: BTreeMap<String, BTreeSet<String>>,
 }
@@ -190,7 +192,7 @@ impl Lookup {
 
     /// Adds a track that was found by its id.
     pub fn add(&mut self, track: Track) {
-        self.by_id.insert(track.id.clone(), track);
+        self.by_id.insert(xxh3_128(track.id.as_bytes()), track);
     }
 
     /// Adds a track that was found by its ISRC.
@@ -201,7 +203,7 @@ impl Lookup {
 
     /// The track with this id. It may belong to any owner.
     pub fn track(&self, id: &str) -> Option<&Track> {
-        self.by_id.get(id)
+        self.by_id.get(&xxh3_128(id.as_bytes())).filter(|track| track.id == id)
     }
 
     /// The track with this id, or else the tracks with this ISRC. They may belong to any owner.

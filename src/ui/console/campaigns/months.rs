@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use andante_api::v1::{GetReportRequest, JournalEntry};
+use andante_api::v1::{GetReportRequest, JournalEntry, ReportDimension};
 use andante_base::calendar;
-use andante_ui_shared::{report::due_micros, terms};
+use andante_ui_shared::{
+    report::{due_micros, statement_figures},
+    terms,
+};
 use askama::Template;
-use futures::future::try_join_all;
 use jiff::tz::TimeZone;
 
 use super::{dates, read_report};
@@ -48,17 +50,26 @@ impl Months {
         let mut months = closed(&terms::journal(&visit.client, owner).await?.entries);
         let today = calendar::day_at(&TimeZone::UTC, visit.info.now_ms);
         let days = std::iter::successors(Some(today), |day| calendar::month(*day).start().checked_sub(1));
-        let recent = days.take(RECENT_MONTHS).map(|day| calendar::date(day).strftime("%Y-%m").to_string());
-        let open: Vec<String> = recent.filter(|month| !months.contains_key(month)).collect();
-        let read = |month: &String| {
-            let request = GetReportRequest { owner: owner.to_owned(), period: month.clone(), ..Default::default() };
-            Box::pin(read_report(visit, Vec::new(), request))
-        };
-        let reports = try_join_all(open.iter().map(read).collect::<Vec<_>>()).await?;
-        for (position, (month, report)) in open.into_iter().zip(reports).enumerate() {
-            let total = report.summary.total.unwrap_or_default();
-            if position == 0 || total.spent_micros > 0 || total.credited_micros > 0 {
-                months.insert(month, (due_micros(&total), report.summary.is_final));
+        let recent: Vec<String> =
+            days.take(RECENT_MONTHS).map(|day| calendar::date(day).strftime("%Y-%m").to_string()).collect();
+        let current = &recent[0];
+        let request = |period: String| GetReportRequest { owner: owner.to_owned(), period, ..Default::default() };
+
+        // Every report reads all of the owner's campaigns, so one report by day finds the months that need their own.
+        let oldest_open = recent.iter().rfind(|month| !months.contains_key(*month)).unwrap_or(current);
+        let by_day = request(format!("{oldest_open}..{current}"));
+        let by_day = Box::pin(read_report(visit, vec![ReportDimension::Day], by_day)).await?;
+        for month in &recent {
+            if months.contains_key(month) {
+                continue;
+            }
+            let total = statement_figures(by_day.rows.iter().filter(|row| row.key.starts_with(month)));
+            if month == current {
+                months.insert(month.clone(), (due_micros(&total), false));
+            } else if total.spent_micros > 0 || total.credited_micros > 0 {
+                let report = Box::pin(read_report(visit, Vec::new(), request(month.clone()))).await?;
+                let total = report.summary.total.unwrap_or_default();
+                months.insert(month.clone(), (due_micros(&total), report.summary.is_final));
             }
         }
         let amounts = Amounts::new(&visit.info.currency, months.values().map(|(micros, _)| micros.unsigned_abs()));

@@ -74,10 +74,17 @@ impl Rows<'_> {
 }
 
 impl Report {
-    /// The tracks that [`Report::add_tracks`] needs from the register.
+    /// The tracks that [`Report::add_tracks`] needs from the register. Each comes once, although several campaigns may have it.
     pub fn track_ids(&self) -> Vec<&str> {
-        let keys = self.tracks.iter().flat_map(|tracks| &tracks.rows).map(|(key, _)| key);
-        keys.filter(|(kind, _)| *kind == ReportRowKind::Named).map(|(_, id)| id.as_str()).collect()
+        let mut ids = Vec::new();
+        for ((kind, id), _) in self.tracks.iter().flat_map(|tracks| &tracks.rows) {
+            if *kind == ReportRowKind::Named {
+                ids.push(id.as_str());
+            }
+        }
+        ids.sort_unstable();
+        ids.dedup();
+        ids
     }
 
     /// Turns the collected tracks into rows. `register` is `None` if it did not answer.
