@@ -1,6 +1,9 @@
 //! The terms of an owner as people read and type them.
 
+use std::time::Duration;
+
 use andante_api::v1::{self, BillableKind, OwnerTerms};
+use andante_base::owners;
 use andante_client::{CallError, Client};
 use andante_formats::value::{self, length_text, money_text};
 use andante_rules::{account::OPENING_REFERENCE, standing::signed_money};
@@ -9,6 +12,8 @@ use clap::ValueEnum as _;
 use super::{exit_code::UNAVAILABLE, failure::Failure, typed};
 
 const PAGE_OWNERS: u32 = 1_000;
+/// The longest wait for the payments of other owners.
+const PAYERS_WAIT: Duration = Duration::from_secs(8);
 
 /// One field of `OwnerTerms`.
 #[derive(Debug)]
@@ -220,6 +225,24 @@ pub fn change_in_words(v1::FieldChange { field, before, after }: &v1::FieldChang
         _ => text.to_lowercase(),
     };
     Some(format!("{title} from {} to {}", shown(before), shown(after)))
+}
+
+/// A warning if another owner has a payment with the same reference, or if that cannot be found out soon.
+pub async fn other_payers(client: &Client, payment: &v1::RecordPaymentRequest) -> Option<String> {
+    // Cancelling a payment is the remedy for that mistake.
+    if payment.amount_micros == 0 {
+        return None;
+    }
+    let request = v1::ListOwnersRequest { payment_reference: payment.reference.clone(), ..Default::default() };
+    let Ok(Ok(payers)) = tokio::time::timeout(PAYERS_WAIT, Box::pin(all_owners(client, request))).await else {
+        return Some("the reference could not be compared with the payments of other owners".to_owned());
+    };
+    let own_name = owners::normal(&payment.owner);
+    let other = payers.owners.iter().find(|payer| payer.name != own_name)?;
+    Some(format!(
+        "the owner {} already has a payment with this reference. Check that one transfer is not credited twice",
+        other.name
+    ))
 }
 
 /// All pages of a list of owners.

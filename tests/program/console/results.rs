@@ -160,6 +160,8 @@ fn every_list_shows_a_labels_blocked_tracks_and_no_other_labels() {
             ("track list --owner fjord", 2),
             ("track get fj-1 fj-3", 1),
             ("campaign get now", 3),
+            ("report --by track", 1),
+            ("campaign explain now", 1),
             ("opt-in show --owner fjord --by track", 1),
         ] {
             let text = node.run(&format!("{line} --token {}", token.trim()));
@@ -199,4 +201,17 @@ fn an_export_has_the_campaigns_of_every_page() {
     node.run(&format!("campaign import {}", sheet.display()));
     let export = node.log_in(&node.operator).get("/campaigns/export").body;
     assert_eq!(export.lines().filter(|line| line.contains(",fjord,")).count(), 1_001);
+}
+
+#[test]
+fn a_payment_whose_reference_another_owner_has_gets_a_warning() {
+    let node = Guarded::start();
+    for (payment, warns) in [
+        ("other 5.00 --reference bank-1", false),
+        ("fjord 5.00 --reference bank-1", true),
+        ("fjord 5.00 --reference bank-2", false),
+    ] {
+        let paid = node.run(&format!("owner pay {payment} --json"));
+        assert_eq!(paid.contains("other already has a payment with this reference"), warns, "{paid}");
+    }
 }

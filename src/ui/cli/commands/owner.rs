@@ -195,9 +195,11 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::SetTerms(args) => set_terms(&client, args, output).await?,
         Command::Pay { named: Named { owner, .. }, amount, reference, correct } => {
             let known = super::adjust::is_known(&client, &owner).await;
-            let paid = client
-                .record_payment(v1::RecordPaymentRequest { owner, amount_micros: amount, reference, corrects: correct })
-                .await?;
+            let payment = v1::RecordPaymentRequest { owner, amount_micros: amount, reference, corrects: correct };
+            let mut paid = client.record_payment(payment.clone()).await?;
+            if !paid.repeated {
+                paid.warnings.extend(terms::other_payers(&client, &payment).await);
+            }
             if matches!(known, Ok(false)) {
                 output.note(super::adjust::UNKNOWN_OWNER);
             }

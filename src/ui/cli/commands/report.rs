@@ -4,9 +4,11 @@ mod view;
 
 use std::{io::Cursor, process::ExitCode};
 
-use andante_api::v1::{GetReportRequest, ReportDimension};
+use andante_api::v1::{GetReportRequest, ReportDimension, ReportRow};
+use andante_client::Client;
 use andante_ui_shared::{
     audience,
+    blocks::Blocks,
     campaign::sheet::cell::Dialect,
     connect::Common,
     look::bar,
@@ -95,14 +97,19 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let waiting = bar(output.is_json(), None, "{spinner} reading the campaigns {elapsed}");
     waiting.enable_steady_tick(std::time::Duration::from_millis(200));
-    let answer = args.common.client()?.get_report(request).await;
+    let client = args.common.client()?;
+    let owner = request.owner.clone();
+    let answer = client.get_report(request).await;
     waiting.finish_and_clear();
     let report = Report::new(group_by, answer?);
     if has_filter && report.rows.is_empty() {
         output
             .note("warning: no campaign with spend or a plan matches. Check the spelling of the owner, the campaign or the tag");
     }
-    let report = if args.statement { report.into_statement() } else { report };
+    let mut report = if args.statement { report.into_statement() } else { report };
+    if args.format == Format::Table && !output.is_json() && report.group_by.contains(&ReportDimension::Track) {
+        mark_blocked(&client, owner, &mut report.rows).await;
+    }
     let text = match args.format {
         Format::Csv if !output.is_json() => csv(&report, Dialect::COMMAS, args.statement),
         Format::CsvSemicolon if !output.is_json() => csv(&report, Dialect::SEMICOLONS, args.statement),
@@ -116,4 +123,20 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let of_audience = audience::remarks(&report.group_by, &report.summary, &report.rows);
     of_audience.into_iter().chain(remarks(&report.summary, time::show)).for_each(|remark| output.note(remark));
     Ok(ExitCode::SUCCESS)
+}
+
+/// Marks the rows of blocked tracks. The block of one owner counts only in a row that is known to be this owner's.
+async fn mark_blocked(client: &Client, mut owner: String, rows: &mut [ReportRow]) {
+    if owner.is_empty()
+        && let Ok(info) = client.server_info().await
+        && let [only] = &info.owners[..]
+    {
+        owner.clone_from(only);
+    }
+    let blocks = Blocks::read(client).await;
+    for row in rows {
+        let owner = if row.owner.is_empty() { &owner } else { &row.owner };
+        let mark = blocks.mark(owner, &row.key);
+        row.key.push_str(mark);
+    }
 }

@@ -1,6 +1,6 @@
 //! An owner's account: its balance and its journal. A seller also gets the forms that change it.
 
-use andante_api::v1::{AccessToken, ListOwnersRequest, RecordPaymentRequest, Role};
+use andante_api::v1::{AccessToken, Role};
 use andante_ui_shared::{failure::Failure, terms};
 use askama::Template;
 use axum::{
@@ -17,13 +17,12 @@ use super::{
     token,
 };
 use crate::{
-    campaigns::{Figure, PART_MAX, credit, dates, named_owner, owner_section},
+    campaigns::{Figure, credit, dates, named_owner, owner_section},
     editing::{
         control::{Control, Errors, Input, Message},
         require,
     },
     fields::{Fields, link},
-    missing::within,
     owner_tabs::OwnerTabs,
     problem::Problem,
     text,
@@ -137,7 +136,8 @@ pub(super) async fn send(mut visit: Visit, form: Fields) -> Answer {
         Ok(None) => return Ok(done("before")),
         Ok(Some((call, mut review))) if !is_confirmed(&form, &state.version()) => {
             if let Call::Pay(payment) = &call {
-                review.warnings.extend(Box::pin(other_payers(&visit, payment)).await);
+                let warning = terms::other_payers(&visit.client, payment).await;
+                review.warnings.extend(warning.as_deref().map(Message::new));
             }
             let hidden = Fields(form.0.iter().filter(|(name, _)| name != "step").cloned().collect());
             return Ok(Review { action: PATH, hidden, ..review }.show(&visit, &form, &state.version()));
@@ -150,23 +150,6 @@ pub(super) async fn send(mut visit: Visit, form: Fields) -> Answer {
         Err(errors) => errors,
     };
     Ok(page(&visit, &state, &form, errors))
-}
-
-/// A warning if another owner has a payment with the same reference.
-async fn other_payers(visit: &Visit, payment: &RecordPaymentRequest) -> Option<Message> {
-    // Cancelling a payment is the remedy for that mistake.
-    if payment.amount_micros == 0 {
-        return None;
-    }
-    let request = ListOwnersRequest { payment_reference: payment.reference.clone(), ..Default::default() };
-    let Ok(payers) = within(PART_MAX, terms::all_owners(&visit.client, request)).await else {
-        return Some(Message::new("the reference could not be compared with the payments of other owners"));
-    };
-    let other = payers.owners.iter().find(|payer| payer.name != payment.owner)?;
-    Some(Message::new(&format!(
-        "the owner {} already has a payment with this reference. Check that one transfer is not credited twice",
-        other.name
-    )))
 }
 
 /// Makes a change. It returns a page if the result can be shown only now.

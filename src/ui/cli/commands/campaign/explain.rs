@@ -5,6 +5,7 @@ use andante_api::v1::{
 };
 use andante_campaign::explain::Pace;
 use andante_ui_shared::{
+    blocks::Blocks,
     campaign::{
         condition, floor,
         list::{Verdict, pace, verdict},
@@ -36,7 +37,13 @@ pub(super) async fn run(args: Args, output: Output) -> anyhow::Result<()> {
     let ids = shown.tracks.iter().take(TRACKS_SHOWN).filter(|_| !output.is_json()).map(|track| track.track_id.clone());
     let ids = ids.collect();
     let titles = Titles::read(&client, ids).await;
-    shown.tracks.iter_mut().for_each(|track| track.track_id = titles.show(&track.track_id));
+    if !shown.tracks.is_empty() && !output.is_json() {
+        let blocks = Blocks::read(&client).await;
+        let owner = campaign.spec.as_ref().map_or("", |spec| &spec.owner);
+        for track in &mut shown.tracks {
+            track.track_id = titles.show(&track.track_id) + blocks.mark(owner, &track.track_id);
+        }
+    }
     output
         .result(&to_json(&explained)?, |_| describe(&shown, pace(&campaign)) + &conclusion(&shown, verdict(&campaign)))
 }
