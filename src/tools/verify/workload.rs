@@ -7,7 +7,7 @@ use std::{
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -21,7 +21,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::verify::{Billings, Event, Findings, MIN_STREAM_MS, MeteredClient};
+use crate::{
+    load::{CancellationToken, closed_loop},
+    verify::{Billings, Event, Findings, MIN_STREAM_MS, MeteredClient},
+};
 
 const MINUTE_MS: u64 = 60_000;
 const PRICE_MICROS: u64 = 1_000;
@@ -157,7 +160,7 @@ pub struct Workload {
     billings: Billings,
     plays: Mutex<Vec<Play>>,
     tasks: Mutex<JoinSet<()>>,
-    stop: AtomicBool,
+    stop: CancellationToken,
 }
 
 impl Workload {
@@ -174,12 +177,10 @@ impl Workload {
             billings: Billings::new(specs),
             plays: Mutex::default(),
             tasks: Mutex::default(),
-            stop: false.into(),
+            stop: CancellationToken::new(),
         });
         let mut tasks = JoinSet::new();
-        for worker in 0..shape.workers {
-            tasks.spawn(load.clone().work(worker, shape));
-        }
+        tasks.spawn(load.clone().spend_ample_budgets(shape));
         tasks.spawn(load.clone().spend_small_budgets());
         *load.tasks.lock() = tasks;
         Ok(load)
@@ -202,7 +203,7 @@ impl Workload {
 
     /// Waits for the requests in flight, and sends one last request for a campaign whose money is gone.
     pub async fn stop(&self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.stop.cancel();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.join_all().await;
         if let Some(spent) = self.spent_campaign() {
@@ -219,27 +220,32 @@ impl Workload {
         self.billings.audit(auditor).await
     }
 
-    async fn work(self: Arc<Self>, worker: usize, shape: Shape) {
-        let busy = (CAMPAIGNS_PER_SHARD * shape.shards as usize).clamp(CANDIDATES, AMPLE.len());
-        for turn in (worker..).step_by(shape.workers).take_while(|_| !self.stop.load(Ordering::Relaxed)) {
-            if !shape.pause.is_zero() {
-                sleep(shape.pause).await;
-            }
-            let mut campaigns = (0..CANDIDATES).map(|i| (turn * 7 + i * busy / CANDIDATES) % busy);
-            let mut request = request(campaigns.by_ref().take(PLACEMENTS));
-            // The other candidates make the request concern more shards.
-            for far in campaigns {
-                request.track_ids.push(name(far));
-                request.relevances.push(FAR_RELEVANCE);
-            }
-            self.play(request, true).await;
+    async fn spend_ample_budgets(self: Arc<Self>, shape: Shape) {
+        let stop = self.stop.clone();
+        let source = move |_, number: u64| self.clone().play_ample(number as usize, shape);
+        closed_loop(shape.workers, u64::MAX, stop, source).await.expect("a play records its failure, and returns none");
+    }
+
+    async fn play_ample(self: Arc<Self>, number: usize, shape: Shape) -> anyhow::Result<()> {
+        if !shape.pause.is_zero() {
+            sleep(shape.pause).await;
         }
+        let busy = (CAMPAIGNS_PER_SHARD * shape.shards as usize).clamp(CANDIDATES, AMPLE.len());
+        let mut campaigns = (0..CANDIDATES).map(|i| (number * 7 + i * busy / CANDIDATES) % busy);
+        let mut request = request(campaigns.by_ref().take(PLACEMENTS));
+        // The other candidates make the request concern more shards.
+        for far in campaigns {
+            request.track_ids.push(name(far));
+            request.relevances.push(FAR_RELEVANCE);
+        }
+        self.play(request, true).await;
+        Ok(())
     }
 
     async fn spend_small_budgets(self: Arc<Self>) {
         for newest in SMALL {
             for _ in (0..SMALL_REQUESTS_MAX).take_while(|_| !self.is_spent(newest)) {
-                if self.stop.load(Ordering::Relaxed) {
+                if self.stop.is_cancelled() {
                     return;
                 }
                 sleep(SMALL_PAUSE).await;
