@@ -11,6 +11,8 @@
 mod conclude;
 mod contest;
 
+use std::collections::BTreeMap;
+
 use andante_api::v1::DecisionReason;
 use andante_campaign::{
     goal::GoalKind,
@@ -21,7 +23,7 @@ use andante_campaign::{
 };
 
 pub use self::conclude::{Concluded, Loser};
-use crate::cell::{BidContext, CAPPED, Cell, Refusal, ScoreQuery, SlateBid};
+use crate::cell::{BidContext, Candidate, Cell, Refusal, ScoreQuery, SlateBid};
 
 /// The most contests of one slate in which a new winner may ask for a token. Each can cost a call to a leader.
 const CONTESTS_MAX: u32 = 16;
@@ -56,19 +58,29 @@ pub struct Auction {
     /// and its decision may not be the first reason that applies. It must be off for a dry run and for an explained
     /// request.
     pub passes_out_of_reach: bool,
-    /// The bids of this node's cells, each with its candidate and its entry among that candidate's campaigns.
-    pub cell_bids: Vec<(u32, u32, SlateBid)>,
+    /// The bids of this node's cells, also those that cannot win.
+    cell_bids: Vec<CellBid>,
     /// The bids that can win the round of the paid campaigns, from any node.
     pub paid: Vec<Bid>,
     /// The same for the round of the opt-ins.
     pub opt_ins: Vec<Bid>,
     /// The campaigns of those bids that have a frequency cap, each with the room that it had before this slate.
     cap_rooms: Vec<(u64, u32)>,
-    /// The candidate and the campaign of each bid that was taken out after a refusal.
-    excluded: Vec<(u32, u64, Refusal)>,
+    /// The bids that were taken out after a refusal, by their candidate and their campaign.
+    excluded: BTreeMap<(u32, u64), Refusal>,
+    /// How often the contest has been repeated.
     repetitions: u32,
     /// For a proposal, what the auction by relevance has shown. The cells have counted that auction instead of this one.
     expected: Option<SlateCost>,
+}
+
+/// The bid of one of this node's cells.
+struct CellBid {
+    /// The position of its candidate.
+    candidate: u32,
+    /// The position of its cell among that candidate's campaigns.
+    entry: u32,
+    bid: SlateBid,
 }
 
 /// The result of a contest.
@@ -99,8 +111,9 @@ impl Auction {
         Self { context, protects_rivals, ..Self::default() }
     }
 
-    /// An empty auction on the same terms, in which a campaign bids for a candidate whatever its relevance. A boost must still
-    /// exceed the least [`need`], so that the ceiling and pacing can stop a model that follows any score.
+    /// An empty auction on the same terms, in which a campaign bids for a candidate whatever its relevance. A boost must
+    /// still exceed the minimum [`need`]. Otherwise the ceiling and pacing could not stop a model that promotes a track
+    /// for any score above 0.
     #[must_use]
     pub fn without_cutoff(&self) -> Self {
         let context = BidContext { cutoff: 0.0, ..self.context };
@@ -117,7 +130,8 @@ impl Auction {
         scores
     }
 
-    /// The query for the cells, which must not count a request twice.
+    /// The query for the cells. In the second auction of a proposal it is a dry run, because the cells have already
+    /// counted the request in the first one.
     #[inline]
     fn for_cells<'q>(&self, query: &ScoreQuery<'q>) -> ScoreQuery<'q> {
         ScoreQuery { is_dry_run: query.is_dry_run || self.expected.is_some(), ..*query }
@@ -130,7 +144,8 @@ impl Auction {
         self.cap_rooms.reserve(bids);
     }
 
-    /// Asks a cell for its bid. `entry` is the cell's position among the candidate's campaigns.
+    /// Asks a cell for its bid on the candidate at `position`. `entry` is the cell's position among that candidate's
+    /// campaigns.
     ///
     /// # Errors
     /// Why the candidate is no opportunity for this campaign.
@@ -139,18 +154,19 @@ impl Auction {
         &mut self,
         query: &ScoreQuery,
         cell: &Cell,
-        (candidate, entry): (u32, u32),
-        (track, relevance): (u64, f64),
+        position: u32,
+        entry: u32,
+        candidate: Candidate,
     ) -> Result<(), DecisionReason> {
-        let need = need(relevance, self.context.cutoff);
+        let need = need(candidate.relevance, self.context.cutoff);
         if self.passes_out_of_reach && cell.is_out_of_reach(need) {
-            cell.pass_out_of_reach(query, (track, relevance), need);
+            cell.pass_out_of_reach(query, candidate, need);
             return Err(DecisionReason::BoostCap);
         }
-        let bid = cell.bid_for_slate(&self.for_cells(query), self.context, (track, relevance))?;
-        self.cell_bids.push((candidate, entry, bid));
-        if let Some(competing) = bid.to_bid(query, (candidate, entry), cell.key) {
-            self.enter(competing, bid.is_opt_in(), bid.cap_room);
+        let bid = cell.bid_for_slate(&self.for_cells(query), self.context, candidate)?;
+        self.cell_bids.push(CellBid { candidate: position, entry, bid });
+        if bid.can_win() {
+            self.enter(bid.to_bid(query, position, entry, cell.key), bid.is_opt_in(), bid.cap_room);
         }
         Ok(())
     }
@@ -160,9 +176,14 @@ impl Auction {
         self.enter(bid, cell.view().settings.goal == GoalKind::OptIn, cap_room);
     }
 
+    /// Enters a bid for its round. A `cap_room` of `u32::MAX` means that its campaign has no frequency cap.
     #[inline]
     fn enter(&mut self, bid: Bid, is_opt_in: bool, cap_room: u32) {
-        if is_opt_in { &mut self.opt_ins } else { &mut self.paid }.push(bid);
+        if is_opt_in {
+            self.opt_ins.push(bid);
+        } else {
+            self.paid.push(bid);
+        }
         if cap_room < u32::MAX {
             self.cap_rooms.push((bid.campaign, cap_room));
         }
@@ -184,19 +205,20 @@ impl Auction {
     /// the last contest, all bids without a token leave.
     pub fn exclude(&mut self, refused: impl IntoIterator<Item = Refused>, has_token: impl Fn(&Bid) -> bool) {
         for Refused { campaign, is_capped } in refused {
-            let refusal = if is_capped { CAPPED } else { (None, DecisionReason::NoAllowance) };
+            let refusal = if is_capped { Refusal::CAPPED } else { Refusal::uncounted(DecisionReason::NoAllowance) };
             self.take_out(|bid| bid.campaign == campaign && !has_token(bid), refusal);
         }
         self.repetitions += 1;
         if self.repetitions >= CONTESTS_MAX {
-            self.take_out(|bid| !has_token(bid), (None, DecisionReason::NoSlot));
+            self.take_out(|bid| !has_token(bid), Refusal::uncounted(DecisionReason::NoSlot));
         }
     }
 
     fn take_out(&mut self, leaves: impl Fn(&Bid) -> bool, refusal: Refusal) {
         for bids in [&mut self.paid, &mut self.opt_ins] {
-            self.excluded
-                .extend(bids.extract_if(.., |bid| leaves(bid)).map(|bid| (bid.candidate, bid.campaign, refusal)));
+            for bid in bids.extract_if(.., |bid| leaves(bid)) {
+                self.excluded.insert((bid.candidate, bid.campaign), refusal);
+            }
         }
     }
 }

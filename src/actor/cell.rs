@@ -50,8 +50,8 @@ use std::sync::{
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-pub use self::bid::BidContext;
-pub(crate) use self::scoring::{CAPPED, Refusal};
+pub use self::bid::{BidContext, SteadyBid};
+pub(crate) use self::scoring::Refusal;
 pub use andante_campaign::token::track_key;
 
 pub use self::{
@@ -67,7 +67,7 @@ pub use self::{
     node_memory::NodeMemory,
     opt_in::OptInAccess,
     schedule::Schedule,
-    scoring::{OffTarget, PricedScore, ScoreQuery, TakeRefused, Taken},
+    scoring::{Candidate, OffTarget, PricedScore, ScoreQuery, TakeRefused, Taken},
     settings::CellSettings,
     tokens::{HolderState, Tokens},
     traffic::Traffic,

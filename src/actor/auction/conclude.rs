@@ -3,8 +3,8 @@
 use andante_api::v1::DecisionReason;
 use andante_campaign::{listener_cost::SlateCost, merge::Bid, opt_in::OptInSlate, slate::Contest};
 
-use super::{Auction, AuctionRequest, Awarded, contest::have_one_owner};
-use crate::cell::{CAPPED, Cell, ScoreQuery, SlateBid, Standing};
+use super::{Auction, AuctionRequest, Awarded, CellBid, contest::have_one_owner};
+use crate::cell::{Cell, Refusal, ScoreQuery, SlateBid, Standing};
 
 /// What an auction has shown.
 pub struct Concluded {
@@ -32,8 +32,8 @@ impl Auction {
     /// token before it has seen the traffic.
     pub fn count_waiting(&mut self, query: &ScoreQuery, awarded: &Awarded, winner: &Bid, cell: &Cell) {
         let query = &self.for_cells(query);
-        for (candidate, entry, bid) in &mut self.cell_bids {
-            if (*candidate, *entry) == (winner.candidate, winner.entry) {
+        for CellBid { candidate, entry, bid } in &mut self.cell_bids {
+            if *candidate == winner.candidate && *entry == winner.entry {
                 cell.count_bid(query, bid, Standing::of(&awarded.contest, winner.candidate));
                 bid.is_counted = true;
             }
@@ -76,6 +76,7 @@ impl Auction {
                 }
             }
         }
+        // For a proposal, the first auction says what the bids were, and this one says what the listener has lost.
         let mut cost = self.expected.unwrap_or(cost);
         cost.cost = contest.cost(request.relevances, played);
         cost.opt_ins.cost = contest.opt_in_cost(request.relevances, played);
@@ -92,30 +93,21 @@ impl Auction {
     ) -> Concluded {
         let Awarded { contest, protected, withdrawn, beyond_cap } = awarded;
         let query = request.query;
-        self.excluded.extend(beyond_cap.iter().map(|&(candidate, campaign)| (candidate, campaign, CAPPED)));
-        if !self.excluded.is_empty() {
-            self.excluded.sort_unstable_by_key(|&(candidate, campaign, _)| (candidate, campaign));
-            for (candidate, entry, bid) in &mut self.cell_bids {
-                let key = (*candidate, cells(*candidate)[*entry as usize].as_ref().key);
-                if let Ok(at) =
-                    self.excluded.binary_search_by_key(&key, |&(candidate, campaign, _)| (candidate, campaign))
-                {
-                    bid.refusal = Some(self.excluded[at].2);
-                }
-            }
+        for &key in beyond_cap {
+            self.excluded.insert(key, Refusal::CAPPED);
         }
+        self.mark_excluded_bids(&cells);
         let counts = !query.is_dry_run;
         if counts {
             self.charge_protection(request, &cells, contest, protected);
         }
         let mut losers = Vec::new();
         let mut opt_ins = OptInSlate::default();
-        for &(candidate, entry, ref bid) in &self.cell_bids {
+        for &CellBid { candidate, entry, ref bid } in &self.cell_bids {
             let cell = cells(candidate)[entry as usize].as_ref();
             let reason = if bid.is_opt_in() {
                 let lacks_room = contest.winners.len() >= request.room && bid.can_win();
-                let standing = (Standing::of_opt_in(contest, candidate), lacks_room);
-                cell.conclude_opt_in(query, bid, standing, &mut opt_ins)
+                cell.conclude_opt_in(query, bid, Standing::of_opt_in(contest, candidate), lacks_room, &mut opt_ins)
             } else if is_moved_by_opt_in(contest, cells(candidate), candidate, cell) {
                 cell.pass_to_opt_in(query)
             } else if withdrawn.contains(&cell.key) && bid.can_win() {
@@ -135,8 +127,21 @@ impl Auction {
         }
         // Other nodes send an opt-in's score but not its boost cap, so the score serves as a lower bound for the cap.
         opt_ins.boost_cap = self.opt_ins.iter().map(|bid| bid.score).fold(opt_ins.boost_cap, f64::max);
-        let bids = self.cell_bids.iter().map(|(.., bid)| bid);
+        let bids = self.cell_bids.iter().map(|own| &own.bid);
         Concluded { cost: SlateCost { opt_ins, ..SlateBid::summary(bids, self.context) }, losers }
+    }
+
+    /// Gives each bid that was taken out of the contest the refusal that caused it.
+    fn mark_excluded_bids<'c, C: AsRef<Cell> + 'c>(&mut self, cells: impl Fn(u32) -> &'c [C]) {
+        if self.excluded.is_empty() {
+            return;
+        }
+        for CellBid { candidate, entry, bid } in &mut self.cell_bids {
+            let campaign = cells(*candidate)[*entry as usize].as_ref().key;
+            if let Some(refusal) = self.excluded.get(&(*candidate, campaign)) {
+                bid.refusal = Some(*refusal);
+            }
+        }
     }
 
     /// Takes credit from the campaigns that protect tracks. If protection has cost another campaign a play that no higher
@@ -148,7 +153,7 @@ impl Auction {
         contest: &Contest,
         protected: &[(u32, usize)],
     ) {
-        let is_shut_out = |(candidate, _, bid): &(u32, u32, SlateBid)| {
+        let is_shut_out = |CellBid { candidate, bid, .. }: &CellBid| {
             let standing = Standing::of(contest, *candidate);
             bid.is_shut_out(standing) && !contest.is_opt_in(*candidate)
         };
@@ -164,6 +169,6 @@ impl Auction {
 
 /// Whether an opt-in of a paid campaign's owner has won a candidate. `cells` are those of the candidate.
 fn is_moved_by_opt_in<C: AsRef<Cell>>(contest: &Contest, cells: &[C], candidate: u32, paid: &Cell) -> bool {
-    let winner = contest.winner(candidate).filter(|_| contest.is_opt_in(candidate));
-    winner.is_some_and(|winner| have_one_owner(cells[winner.entry as usize].as_ref(), paid))
+    let Some(winner) = contest.winner(candidate) else { return false };
+    contest.is_opt_in(candidate) && have_one_owner(cells[winner.entry as usize].as_ref(), paid)
 }

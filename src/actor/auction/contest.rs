@@ -131,7 +131,7 @@ impl Auction {
         let AuctionRequest { organic, relevances, room, .. } = *request;
         let mut contest = organic.contest(relevances, paid, room, |position| is_protected(position, &stops_paid));
         // An opt-in that has lost needs its cutoff too.
-        if !opt_ins.is_empty() || self.cell_bids.iter().any(|(.., bid)| bid.is_opt_in()) {
+        if !opt_ins.is_empty() || self.cell_bids.iter().any(|own| own.bid.is_opt_in()) {
             contest.admit_opt_ins(relevances, opt_ins, room, |position| is_protected(position, &|_| true));
         }
         Awarded { contest, protected, withdrawn: Vec::new(), beyond_cap: Vec::new() }

@@ -16,7 +16,7 @@ use andante_campaign::{
 };
 
 use super::{
-    BidContext, Cell, PricedScore, ScoreQuery,
+    BidContext, Candidate, Cell, PricedScore, ScoreQuery,
     bid::SampledBid,
     scoring::{Admitted, Refusal},
 };
@@ -27,12 +27,14 @@ pub struct SlateBid {
     pub(super) relevance: f64,
     /// The track's quality with the random factor.
     factor: f64,
-    /// The score, the score without the ceiling, and the campaign's boost cap.
     score: f64,
+    /// The score that the campaign would bid without the ceiling.
     wanted: f64,
+    /// The campaign's boost cap.
     pub(super) cap: f64,
-    /// The price in the ledger, and as money.
+    /// What a play takes from the ledger. A goal in plays is counted there in units that are no money.
     price_micros: u64,
+    /// What a play costs the owner.
     money_micros: u64,
     is_opt_in: bool,
     /// Whether the score beats the cutoff of the slate without promotion.
@@ -48,20 +50,11 @@ pub struct SlateBid {
 }
 
 impl SlateBid {
-    /// The bid as it enters the contest. `position` has its [candidate](Bid::candidate) and its
-    /// [entry](Bid::entry). The result is `None` if it cannot win.
+    /// The bid as it enters the contest, for this [candidate](Bid::candidate) and [entry](Bid::entry).
     #[inline]
-    pub fn to_bid(&self, query: &ScoreQuery, position: (u32, u32), campaign: u64) -> Option<Bid> {
+    pub fn to_bid(&self, query: &ScoreQuery, candidate: u32, entry: u32, campaign: u64) -> Bid {
         let Self { score, price_micros, .. } = *self;
-        let (candidate, entry) = position;
-        self.can_win().then(|| Bid {
-            candidate,
-            entry,
-            campaign,
-            score,
-            price_micros,
-            chance: chance(query.seed, campaign),
-        })
+        Bid { candidate, entry, campaign, score, price_micros, chance: chance(query.seed, campaign) }
     }
 
     /// Whether the bid would win if it were the only one, and no track were protected.
@@ -73,8 +66,10 @@ impl SlateBid {
     /// Whether the bid has lost although it would have won alone, and its campaign cannot win by raising its boost. All
     /// opt-ins share one ceiling, so none of them can.
     pub fn is_shut_out(&self, standing: Standing) -> bool {
-        let is_highest = self.is_opt_in || self.score < self.wanted || self.wanted >= quoted_score(self.cap).into();
-        self.can_win() && standing.winner.is_none() && (is_highest || standing.cutoff.is_infinite())
+        let has_lost = self.can_win() && standing.winner.is_none();
+        let is_at_ceiling = self.is_opt_in || self.score < self.wanted;
+        let is_at_cap = self.wanted >= quoted_score(self.cap).into();
+        has_lost && (is_at_ceiling || is_at_cap || standing.cutoff.is_infinite())
     }
 
     /// The campaign's score for the candidate.
@@ -117,7 +112,7 @@ impl Standing {
     /// The standing of the candidate at this position among the paid campaigns.
     #[inline]
     pub fn of(contest: &Contest, candidate: u32) -> Self {
-        let winner = contest.winner(candidate).filter(|_| !contest.is_opt_in(candidate));
+        let winner = if contest.is_opt_in(candidate) { None } else { contest.winner(candidate) };
         Self { cutoff: contest.cutoff(candidate), winner: winner.map(|bid| bid.campaign) }
     }
 
@@ -136,17 +131,20 @@ impl Cell {
         &self,
         query: &ScoreQuery,
         context: BidContext,
-        (track, relevance): (u64, f64),
+        candidate: Candidate,
     ) -> Result<SlateBid, DecisionReason> {
+        let Candidate { track, relevance } = candidate;
         let view = self.view.load();
-        let Admitted { track_quality, is_held_back } = self.admit(query, &view, (track, relevance))?;
+        let Admitted { track_quality, is_held_back } = self.admit(query, &view, candidate)?;
         let SampledBid { factor, wanted, score, competing } =
             view.bid_at(query, context, relevance, track_quality, query.random(self.key, track));
-        let delivery = match is_held_back {
-            true => Err((Some(LostReason::HeldBack), DecisionReason::HeldBack)),
-            // The checks cost more than the rest, and most candidates are out of reach.
-            false if wanted > need(relevance, context.cutoff) => self.check_delivery(query, &view),
-            false => Ok(0),
+        let delivery = if is_held_back {
+            Err(Refusal::loss(LostReason::HeldBack, DecisionReason::HeldBack))
+        } else if wanted > need(relevance, context.cutoff) {
+            self.check_delivery(query, &view)
+        } else {
+            // The bid cannot win, as most bids cannot, so the costly checks are left out.
+            Ok(0)
         };
         let cap = view.weights.boost_cap;
         let price_micros = view.settings.price_micros;
@@ -177,63 +175,73 @@ impl Cell {
             return;
         }
         if bid.is_opt_in {
-            return self.count_opportunity(query, (0.0, true), 1);
+            // An opt-in has no threshold, so only the number of its opportunities matters.
+            return self.count_opportunity(query, 0.0, true, 1);
         }
         let need = need(bid.relevance, standing.cutoff);
-        let is_closed = bid.is_held_back || need >= bid.cap && standing.winner != Some(self.key);
-        self.count_opportunity(query, (bid.factor * value_of_need(need), is_closed), bid.price_micros);
+        let is_out_of_reach = need >= bid.cap && standing.winner != Some(self.key);
+        let value = bid.factor * value_of_need(need);
+        self.count_opportunity(query, value, bid.is_held_back || is_out_of_reach, bid.price_micros);
     }
 
     /// Counts the opportunity of a paid bid, and what became of it. Returns the decision.
     #[inline]
     pub fn conclude(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing) -> DecisionReason {
-        let need = need(bid.relevance, standing.cutoff);
-        let is_won = standing.winner == Some(self.key);
-        let is_out_of_reach = need >= bid.cap && !is_won;
         self.count_bid(query, bid, standing);
-        let refusal = match bid.refusal {
-            _ if is_won => return DecisionReason::Promoted,
-            Some(refusal) if bid.is_held_back || bid.wanted > need => refusal,
-            _ if is_out_of_reach => (Some(LostReason::BoostCap), DecisionReason::BoostCap),
-            _ if bid.wanted <= need => (None, self.why_paced(query)),
-            _ if bid.score <= need => (Some(LostReason::ListenerCost), DecisionReason::ListenerCost),
-            _ if standing.winner.is_some() => (Some(LostReason::SharedTrack), DecisionReason::Outbid),
-            _ => (Some(LostReason::PromotedShare), DecisionReason::NoSlot),
+        if standing.winner == Some(self.key) {
+            return DecisionReason::Promoted;
+        }
+        // The first reason that applies is the decision. An obstacle counts only if the campaign wanted the candidate.
+        let need = need(bid.relevance, standing.cutoff);
+        let refusal = if let Some(obstacle) = bid.refusal
+            && (bid.is_held_back || bid.wanted > need)
+        {
+            obstacle
+        } else if need >= bid.cap {
+            Refusal::loss(LostReason::BoostCap, DecisionReason::BoostCap)
+        } else if bid.wanted <= need {
+            Refusal::uncounted(self.why_paced(query))
+        } else if bid.score <= need {
+            Refusal::loss(LostReason::ListenerCost, DecisionReason::ListenerCost)
+        } else if standing.winner.is_some() {
+            Refusal::loss(LostReason::SharedTrack, DecisionReason::Outbid)
+        } else {
+            Refusal::loss(LostReason::PromotedShare, DecisionReason::NoSlot)
         };
         self.refuse(query, refusal)
     }
 
     /// The bid for a request on another node. This node does not know the other bids of that request, so it counts the
     /// opportunity as if the campaign were the only bidder.
-    pub fn bid_alone(&self, query: &ScoreQuery, context: BidContext, candidate: (u64, f64)) -> Option<PricedScore> {
+    pub fn bid_alone(&self, query: &ScoreQuery, context: BidContext, candidate: Candidate) -> Option<PricedScore> {
         let bid = self.bid_for_slate(query, context, candidate).ok()?;
         let winner = bid.can_win().then_some(self.key);
         let standing = Standing { cutoff: context.cutoff, winner };
         if bid.is_opt_in {
-            self.conclude_opt_in(query, &bid, (standing, false), &mut OptInSlate::default());
+            self.conclude_opt_in(query, &bid, standing, false, &mut OptInSlate::default());
         } else {
             self.conclude(query, &bid, standing);
         }
-        winner.map(|_| PricedScore { score: bid.score, price_micros: bid.price_micros })
+        bid.can_win().then_some(PricedScore { score: bid.score, price_micros: bid.price_micros })
     }
 
     /// Counts a candidate that the listener hears without promotion. Returns the decision.
     pub fn pass_organic(&self, query: &ScoreQuery, track: u64) -> DecisionReason {
         match self.wake_for(query, &self.view.load(), track) {
-            Ok(()) => self.refuse(query, (Some(LostReason::Organic), DecisionReason::Organic)),
+            Ok(()) => self.refuse(query, Refusal::loss(LostReason::Organic, DecisionReason::Organic)),
             Err(reason) => reason,
         }
     }
 
     /// Counts a candidate that its owner's opt-in has moved into the slate. That is no opportunity for a paid campaign.
     pub fn pass_to_opt_in(&self, query: &ScoreQuery) -> DecisionReason {
-        self.refuse(query, (Some(LostReason::Organic), DecisionReason::OwnOptIn))
+        self.refuse(query, Refusal::loss(LostReason::Organic, DecisionReason::OwnOptIn))
     }
 
     /// Counts a candidate that would only displace a track of the same campaign, which the listener hears anyway. No
     /// boost changes that, so it is no opportunity.
     pub fn pass_for_own_track(&self, query: &ScoreQuery) -> DecisionReason {
-        self.refuse(query, (Some(LostReason::Organic), DecisionReason::NoSlot))
+        self.refuse(query, Refusal::loss(LostReason::Organic, DecisionReason::NoSlot))
     }
 
     /// Whether the throttle, the frequency cap and the tokens allow a bid.

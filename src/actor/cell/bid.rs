@@ -8,7 +8,7 @@ use andante_campaign::{
     score::{need, scattered},
 };
 
-use super::{Cell, ScoreQuery, View};
+use super::{Candidate, Cell, ScoreQuery, View};
 
 /// The draw that leaves a value as it is.
 const NEUTRAL_DRAW: f64 = 0.5;
@@ -72,26 +72,33 @@ impl View {
     ) -> SampledBid {
         let factor = scattered(track_quality.quality, draw);
         let weights = &self.weights;
-        let price_micros = self.settings.price_micros;
-        let ceiling = self.ceiling(context);
-        let boosts = if self.settings.goal == GoalKind::OptIn {
+        let wanted_boost;
+        let allowed_boost;
+        if self.settings.goal == GoalKind::OptIn {
             // A disliked track gets nothing from its artist's floor.
             let floor_factor = if track_quality.is_disliked { 1.0 } else { f64::from(weights.floor_factor) };
-            [query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor); 2]
+            wanted_boost = query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor);
+            allowed_boost = wanted_boost;
         } else {
-            let boost = weights.boost(price_micros);
-            let boost = if context.has_choice { boost.min(weights.initial_boost()) } else { boost };
-            [boost.min(ceiling), boost]
-        };
-        // Both fit into a quote exactly.
-        let [score, wanted] = boosts.map(|boost| f64::from(quoted_score((boost * factor).min(weights.boost_cap))));
-        SampledBid {
-            factor,
-            wanted,
-            score,
-            competing: if score > need(relevance, context.cutoff) { score } else { 0.0 },
+            let paced_boost = weights.boost(self.settings.price_micros);
+            wanted_boost = if context.has_choice { paced_boost.min(weights.initial_boost()) } else { paced_boost };
+            allowed_boost = wanted_boost.min(self.ceiling(context));
         }
+        // A score is rounded as in a quote, so that the node which issues the token sees the same number.
+        let score_of = |boost: f64| f64::from(quoted_score((boost * factor).min(weights.boost_cap)));
+        let score = score_of(allowed_boost);
+        let competing = if score > need(relevance, context.cutoff) { score } else { 0.0 };
+        SampledBid { factor, wanted: score_of(wanted_boost), score, competing }
     }
+}
+
+/// A campaign's bid without the random factor.
+#[derive(Debug, Clone, Copy)]
+pub struct SteadyBid {
+    /// The candidate's score, or 0 if it would get none.
+    pub score: f64,
+    /// The relevance from which the campaign promotes the track.
+    pub relevance_needed: f64,
 }
 
 impl Cell {
@@ -101,8 +108,9 @@ impl Cell {
         &self,
         query: &'a ScoreQuery,
         context: BidContext,
-        (track, relevance): (u64, f64),
+        candidate: Candidate,
     ) -> (f64, u64, impl Fn(f64) -> f64 + use<'a>) {
+        let Candidate { track, relevance } = candidate;
         let view = self.view.load();
         let track_quality = view.track_quality(query, track);
         let admitted = if track_quality.is_disliked { view.weights.probe_chance.min(1.0) } else { 1.0 };
@@ -111,20 +119,19 @@ impl Cell {
         })
     }
 
-    /// A candidate's score without the random factor, or 0 if it would get none. The second value is the relevance from
-    /// which the campaign promotes its track.
-    pub fn steady_bid(&self, query: &ScoreQuery, context: BidContext, (track, relevance): (u64, f64)) -> (f64, f64) {
+    /// The bid for a candidate without the random factor, for explanations.
+    pub fn steady_bid(&self, query: &ScoreQuery, context: BidContext, candidate: Candidate) -> SteadyBid {
+        let Candidate { track, relevance } = candidate;
         let view = self.view.load();
         let quality = view.qualities.get(track).factor.into();
-        let sampled = view.bid_at(
-            query,
-            context,
-            relevance,
-            TrackQuality { quality, ..view.track_quality(query, track) },
-            NEUTRAL_DRAW,
-        );
-        let needed = context.cutoff / (1.0 + sampled.score);
-        let is_promoted = sampled.competing > 0.0 && relevance >= view.floor(query);
-        (if is_promoted { sampled.score } else { 0.0 }, needed.max(view.floor(query)).min(f64::MAX))
+        let track_quality = TrackQuality { quality, ..view.track_quality(query, track) };
+        let sampled = view.bid_at(query, context, relevance, track_quality, NEUTRAL_DRAW);
+        let floor = view.floor(query);
+        let is_promoted = sampled.competing > 0.0 && relevance >= floor;
+        let to_beat_cutoff = context.cutoff / (1.0 + sampled.score);
+        SteadyBid {
+            score: if is_promoted { sampled.score } else { 0.0 },
+            relevance_needed: to_beat_cutoff.max(floor).min(f64::MAX),
+        }
     }
 }

@@ -69,12 +69,15 @@ impl Cell {
         let view = self.view.load();
         let settings = &*view.settings;
         check_quote(settings, query.now_ms, revision)?;
+        let lacks_token = |taken: Result<Taken, TakeRefused>| {
+            matches!(taken, Err(TakeRefused::NotServing | TakeRefused::NoAllowance))
+        };
         let mut taken = self.try_take(query, settings);
-        if self.shard.hosts_actors() && taken.is_err_and(|refused| refused != TakeRefused::FrequencyCap) {
+        if self.shard.hosts_actors() && lacks_token(taken) {
             // An allowance may be installed while the book is read, so the refusal needs a second attempt.
             let is_awaited = awaits_allowance();
             taken = self.try_take(query, settings);
-            if taken.is_err_and(|refused| refused != TakeRefused::FrequencyCap) {
+            if lacks_token(taken) {
                 return Err(self.request_allowance(is_awaited));
             }
         }
@@ -129,7 +132,8 @@ impl Cell {
     /// to return money, or if it has not installed its latest grant yet.
     pub fn awaits_allowance(&self, campaign: &CampaignState, node_id: u64, now_ms: u64) -> bool {
         let (_, installed) = self.tokens().newest_installed();
-        campaign.free_micros() >= campaign.spec.price_micros && !self.is_capped(now_ms)
+        let has_free_money = campaign.free_micros() >= campaign.spec.price_micros && !self.is_capped(now_ms);
+        has_free_money
             || self.tokens().has_shrinks()
             || self.tokens().block().is_some_and(|block| block.has_left())
             || campaign.open.range(installed + 1..).any(|(_, allowance)| allowance.holder.node_id == node_id)
@@ -182,6 +186,7 @@ impl Cell {
     }
 }
 
+/// Checks that the campaign still runs with the settings of this `revision`.
 fn check_quote(settings: &CellSettings, now_ms: u64, revision: u32) -> Result<(), ClaimRefused> {
     // A quote has only the low bits of the revision.
     let edits = (settings.revision as u32).wrapping_sub(revision) as i32;

@@ -7,7 +7,7 @@ use andante_campaign::{
     score::need,
 };
 
-use super::{Cell, OffTarget, ScoreQuery, SlateBid, Standing};
+use super::{Cell, OffTarget, Refusal, ScoreQuery, SlateBid, Standing};
 
 /// Whether opt-ins may bid in a request. Only a limit on listener cost bounds them.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -18,7 +18,7 @@ pub enum OptInAccess {
     Open(OptInTerms),
 }
 
-///  A meter has terms for opt-ins only under a limit.
+/// A meter has terms for opt-ins only under a limit.
 impl From<Option<OptInTerms>> for OptInAccess {
     #[inline]
     fn from(terms: Option<OptInTerms>) -> Self {
@@ -47,7 +47,8 @@ impl Cell {
         &self,
         query: &ScoreQuery,
         bid: &SlateBid,
-        (standing, lacks_room): (Standing, bool),
+        standing: Standing,
+        lacks_room: bool,
         slate: &mut OptInSlate,
     ) -> DecisionReason {
         let Ok(terms) = query.opt_ins.terms() else { return DecisionReason::NoCostLimit };
@@ -55,19 +56,22 @@ impl Cell {
         let is_open = standing.winner.is_none() && need(bid.relevance, standing.cutoff) < bid.cap;
         self.count_bid(query, bid, standing);
         slate.boost_cap = slate.boost_cap.max(bid.cap);
-        if (is_won || is_open) && !bid.is_disliked && bid.refusal.is_none() && !query.is_dry_run {
+        let counts_for_floor = (is_won || is_open) && !bid.is_disliked && bid.refusal.is_none();
+        if counts_for_floor && !query.is_dry_run {
             self.traffic().due(terms.floor_share);
             slate.opportunities += 1;
             slate.wins += u32::from(is_won);
         }
+        if is_won {
+            return DecisionReason::Promoted;
+        }
         let refusal = match bid.refusal {
-            _ if is_won => return DecisionReason::Promoted,
             Some(refusal) => refusal,
-            None if standing.winner.is_some() => (Some(LostReason::SharedTrack), DecisionReason::Outbid),
-            None if lacks_room => (Some(LostReason::PromotedShare), DecisionReason::NoSlot),
-            None if !is_open => (Some(LostReason::BoostCap), DecisionReason::BoostCap),
-            None if terms.is_crowded_out => (Some(LostReason::PaidFirst), DecisionReason::ListenerCost),
-            None => (Some(LostReason::ListenerCost), DecisionReason::ListenerCost),
+            None if standing.winner.is_some() => Refusal::loss(LostReason::SharedTrack, DecisionReason::Outbid),
+            None if lacks_room => Refusal::loss(LostReason::PromotedShare, DecisionReason::NoSlot),
+            None if !is_open => Refusal::loss(LostReason::BoostCap, DecisionReason::BoostCap),
+            None if terms.is_crowded_out => Refusal::loss(LostReason::PaidFirst, DecisionReason::ListenerCost),
+            None => Refusal::loss(LostReason::ListenerCost, DecisionReason::ListenerCost),
         };
         self.refuse(query, refusal)
     }

@@ -12,17 +12,17 @@ use andante_campaign::{
     score::{scattered, value_of_need},
 };
 
-use super::{Cell, ScoreQuery};
+use super::{Candidate, Cell, ScoreQuery};
 
 const WINDOW_MS: u64 = 60_000;
 /// The weight doubles after this many samples in a window.
 const SAMPLES_PER_WEIGHT: u32 = 16;
-/// It doubles this often.
+/// The weight doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 4;
 /// The low bits of [`Reach::samples`], which hold the count.
 const COUNT_BITS: u32 = 8;
 
-/// What a cell needs for these candidates. It is a part of the cell's own memory.
+/// What a cell needs to recognise and count such candidates. It lies inside the cell, so that no pointer is followed.
 pub(super) struct Reach {
     /// The bits of a float that is above the boost cap.
     cap: AtomicU32,
@@ -45,8 +45,9 @@ impl Reach {
     #[inline]
     fn sample(&self, window: u32, draw: f64) -> Option<u32> {
         let first = window << COUNT_BITS;
-        let count = self.samples.load(Ordering::Relaxed).wrapping_sub(first);
-        let count = if count >> COUNT_BITS == 0 { count } else { 0 };
+        let since_first = self.samples.load(Ordering::Relaxed).wrapping_sub(first);
+        let is_same_window = since_first >> COUNT_BITS == 0;
+        let count = if is_same_window { since_first } else { 0 };
         let doublings = count / SAMPLES_PER_WEIGHT;
         let weight = 1 << doublings;
         if draw * f64::from(weight) >= 1.0 {
@@ -69,31 +70,33 @@ impl Cell {
 
     /// Counts a candidate that needs this boost and is out of reach, if it is sampled.
     #[inline]
-    pub(crate) fn pass_out_of_reach(&self, query: &ScoreQuery, (track, relevance): (u64, f64), need: f64) {
+    pub(crate) fn pass_out_of_reach(&self, query: &ScoreQuery, candidate: Candidate, need: f64) {
         // The windows of different cells begin at different times.
         let window = (query.monotonic_ms + (self.key >> 32)) / WINDOW_MS;
-        if let Some(weight) = self.reach.sample(window as u32, query.random(!self.key, track)) {
-            self.count_out_of_reach(query, (track, relevance), need, weight);
+        if let Some(weight) = self.reach.sample(window as u32, query.random(!self.key, candidate.track)) {
+            self.count_out_of_reach(query, candidate, need, weight);
         }
     }
 
-    fn count_out_of_reach(&self, query: &ScoreQuery, (track, relevance): (u64, f64), need: f64, weight: u32) {
+    fn count_out_of_reach(&self, query: &ScoreQuery, candidate: Candidate, need: f64, weight: u32) {
         let view = self.view.load();
+        let track = candidate.track;
         if self.wake_for(query, &view, track).is_err() {
             return;
         }
-        let Ok(admitted) = view.admit(query, track, relevance) else {
+        let Ok(admitted) = view.admit(query, candidate) else {
             return self.traffic().lost_many(LostReason::RelevanceFloor, weight);
         };
-        self.traffic()
-            .lost_many(if admitted.is_held_back { LostReason::HeldBack } else { LostReason::BoostCap }, weight);
+        let lost = if admitted.is_held_back { LostReason::HeldBack } else { LostReason::BoostCap };
+        self.traffic().lost_many(lost, weight);
         if view.settings.goal == GoalKind::OptIn {
             self.traffic().opportunity_out_of_reach(weight, 0.0, 1);
             return;
         }
         let value = scattered(admitted.track_quality.quality, query.random(self.key, track)) * value_of_need(need);
         let before = self.traffic().opportunity_out_of_reach(weight, value, view.settings.price_micros);
-        if (before + 1..=before + u64::from(weight)).contains(&self.schedule().step_threshold()) {
+        let threshold = self.schedule().step_threshold();
+        if before < threshold && threshold <= before + u64::from(weight) {
             self.schedule().wake_now();
         }
     }

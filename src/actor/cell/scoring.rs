@@ -53,6 +53,15 @@ impl ScoreQuery<'_> {
     }
 }
 
+/// A candidate of a request.
+#[derive(Debug, Clone, Copy)]
+pub struct Candidate {
+    /// The hash of its track.
+    pub track: u64,
+    /// Its relevance, or NaN if the caller's value is invalid.
+    pub relevance: f64,
+}
+
 /// What a campaign bids for a candidate.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct PricedScore {
@@ -107,7 +116,7 @@ impl OffTarget {
         }
     }
 
-    /// The market with this packed country code.
+    /// The inverse of [`OffTarget::code`].
     pub fn from_code(code: u16) -> Self {
         match code {
             0 => Self::Surface,
@@ -125,11 +134,27 @@ pub(super) struct Admitted {
     pub(super) is_held_back: bool,
 }
 
-/// Why a campaign does not promote a candidate: the loss that its cell counts, and the decision that callers see.
-pub(crate) type Refusal = (Option<LostReason>, DecisionReason);
+/// Why a campaign does not promote a candidate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Refusal {
+    /// The loss that the campaign's cell counts. It counts none if the campaign did not want the candidate.
+    lost: Option<LostReason>,
+    /// The decision that callers see.
+    reason: DecisionReason,
+}
 
-/// The refusal for a listener who has reached the campaign's frequency cap.
-pub(crate) const CAPPED: Refusal = (Some(LostReason::FrequencyCap), DecisionReason::FrequencyCap);
+impl Refusal {
+    /// The listener has reached the campaign's frequency cap.
+    pub(crate) const CAPPED: Self = Self::loss(LostReason::FrequencyCap, DecisionReason::FrequencyCap);
+
+    pub(crate) const fn loss(lost: LostReason, reason: DecisionReason) -> Self {
+        Self { lost: Some(lost), reason }
+    }
+
+    pub(crate) const fn uncounted(reason: DecisionReason) -> Self {
+        Self { lost: None, reason }
+    }
+}
 
 impl View {
     /// The higher of the campaign's two relevance floors, on the scale of this request.
@@ -140,7 +165,8 @@ impl View {
 
     /// Checks that a candidate on target reaches the floor.
     #[inline]
-    pub(super) fn admit(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<Admitted, DecisionReason> {
+    pub(super) fn admit(&self, query: &ScoreQuery, candidate: Candidate) -> Result<Admitted, DecisionReason> {
+        let Candidate { track, relevance } = candidate;
         if relevance.is_nan() {
             return Err(DecisionReason::InvalidRelevance);
         }
@@ -149,19 +175,17 @@ impl View {
         }
         let track_quality = self.track_quality(query, track);
         // All campaigns of a track share the draw, so that further campaigns do not give it more candidates.
-        Ok(Admitted {
-            track_quality,
-            is_held_back: track_quality.is_disliked && query.random(0, track) >= self.weights.probe_chance,
-        })
+        let is_held_back = track_quality.is_disliked && query.random(0, track) >= self.weights.probe_chance;
+        Ok(Admitted { track_quality, is_held_back })
     }
 }
 
 impl Cell {
     /// The first reason, apart from its boost, for which the campaign cannot promote a candidate. This counts nothing.
-    pub fn obstacle(&self, query: &ScoreQuery, (track, relevance): (u64, f64)) -> Option<DecisionReason> {
+    pub fn obstacle(&self, query: &ScoreQuery, candidate: Candidate) -> Option<DecisionReason> {
         let view = self.view.load();
         let trial = &ScoreQuery { is_dry_run: true, ..*query };
-        match self.admit(trial, &view, (track, relevance)) {
+        match self.admit(trial, &view, candidate) {
             Err(reason) => Some(reason),
             Ok(admitted) if admitted.is_held_back => Some(DecisionReason::HeldBack),
             Ok(_) if self.frequency_cap().room(trial, view.settings.frequency).is_err() => {
@@ -177,11 +201,13 @@ impl Cell {
         &self,
         query: &ScoreQuery,
         view: &View,
-        (track, relevance): (u64, f64),
+        candidate: Candidate,
     ) -> Result<Admitted, DecisionReason> {
-        self.wake_for(query, view, track)?;
-        view.admit(query, track, relevance)
-            .map_err(|reason| self.refuse(query, (Some(LostReason::RelevanceFloor), reason)))
+        self.wake_for(query, view, candidate.track)?;
+        match view.admit(query, candidate) {
+            Ok(admitted) => Ok(admitted),
+            Err(reason) => Err(self.refuse(query, Refusal::loss(LostReason::RelevanceFloor, reason))),
+        }
     }
 
     /// Checks the targeting. It also marks the cell, so that the next tick passes its counts on to the actor.
@@ -193,32 +219,40 @@ impl Cell {
         }
         let quarantined = self.state() == HolderState::Quarantined;
         // A follower keeps reporting during a quarantine, because the leader may have restarted the actor.
-        if !(query.is_dry_run || (quarantined && self.shard.hosts_actors())) {
+        let has_nobody_to_wake = quarantined && self.shard.hosts_actors();
+        if !query.is_dry_run && !has_nobody_to_wake {
             self.schedule().wake();
         }
         if quarantined { Err(DecisionReason::NoAllowance) } else { Ok(()) }
     }
 
-    /// Counts an opportunity of this value. The pacer does not plan to buy one that `is_closed`.
+    /// Counts an opportunity of this value. It `is_closed` if no boost could win it, so that the pacer does not plan to
+    /// buy it.
     #[inline]
-    pub(super) fn count_opportunity(&self, query: &ScoreQuery, (value, is_closed): (f64, bool), price_micros: u64) {
+    pub(super) fn count_opportunity(&self, query: &ScoreQuery, value: f64, is_closed: bool, price_micros: u64) {
         if query.is_dry_run {
             return;
         }
-        if self.traffic().opportunity(value, is_closed, price_micros).contains(&self.schedule().step_threshold()) {
+        // Only the opportunity that reaches the threshold wakes the cell, so that later ones do not repeat that work.
+        let counted = self.traffic().opportunity(value, is_closed, price_micros);
+        let threshold = self.schedule().step_threshold();
+        if counted.all == threshold || counted.within_reach == threshold {
             self.schedule().wake_now();
         }
     }
 
     /// Counts the loss, unless the request is a dry run, and returns the decision.
     #[inline]
-    pub(super) fn refuse(&self, query: &ScoreQuery, (lost, reason): Refusal) -> DecisionReason {
-        if let Some(lost) = lost.filter(|_| !query.is_dry_run) {
+    pub(super) fn refuse(&self, query: &ScoreQuery, refusal: Refusal) -> DecisionReason {
+        if let Some(lost) = refusal.lost
+            && !query.is_dry_run
+        {
             self.traffic().lost(lost);
         }
-        reason
+        refusal.reason
     }
 
+    /// The decision for a candidate that pacing has let pass. A cap or late plays explain it better, if they apply.
     #[inline]
     pub(super) fn why_paced(&self, query: &ScoreQuery) -> DecisionReason {
         self.why_capped(query).unwrap_or(DecisionReason::Pacing)
@@ -229,7 +263,8 @@ impl Cell {
     fn why_capped(&self, query: &ScoreQuery) -> Option<DecisionReason> {
         match self.capped_until_ms() {
             AWAITS_LATE_PLAYS => Some(DecisionReason::BudgetReserved),
-            until_ms => (query.now_ms < until_ms).then_some(DecisionReason::DailyCap),
+            until_ms if query.now_ms < until_ms => Some(DecisionReason::DailyCap),
+            _ => None,
         }
     }
 
@@ -243,27 +278,34 @@ impl Cell {
                 // The throttle allows this node no further placement until the leader's next answer.
                 self.needs_answer(query);
             }
-            return Err((None, self.why_paced(query)));
+            return Err(Refusal::uncounted(self.why_paced(query)));
         }
-        let cap_room = self.frequency_cap().room(query, view.settings.frequency).map_err(|capped| match capped {
-            Capped::Listener => CAPPED,
-            Capped::Full => (Some(LostReason::ListenerLimit), DecisionReason::ListenerLimit),
-        })?;
-        let can_get_token = || {
-            let is_follower = !self.shard.hosts_actors();
-            let at_leader = is_follower && self.follower().leader_has_tokens();
-            !self.has_claims_in_line() && (at_leader || self.can_get_allowance(query.moment()))
+        let cap_room = match self.frequency_cap().room(query, view.settings.frequency) {
+            Ok(room) => room,
+            Err(Capped::Listener) => return Err(Refusal::CAPPED),
+            Err(Capped::Full) => return Err(Refusal::loss(LostReason::ListenerLimit, DecisionReason::ListenerLimit)),
         };
-        if self.tokens().can_issue(query.monotonic_ms) || can_get_token() {
+        if self.tokens().can_issue(query.monotonic_ms) || self.can_get_token_soon(query) {
             return Ok(cap_room);
         }
         // The leader may have tokens again since its latest answer.
         self.needs_answer(query);
-        let reason = match self.funds.is_nothing_free() {
-            true => DecisionReason::BudgetReserved,
-            false => self.why_capped(query).unwrap_or(DecisionReason::NoAllowance),
+        let reason = if self.funds.is_nothing_free() {
+            DecisionReason::BudgetReserved
+        } else {
+            self.why_capped(query).unwrap_or(DecisionReason::NoAllowance)
         };
-        Err((Some(LostReason::NoAllowance), reason))
+        Err(Refusal::loss(LostReason::NoAllowance, reason))
+    }
+
+    /// Whether a winner could get a token from the leader or from a new allowance, although this cell has none.
+    #[inline]
+    fn can_get_token_soon(&self, query: &ScoreQuery) -> bool {
+        if self.has_claims_in_line() {
+            return false;
+        }
+        let is_follower = !self.shard.hosts_actors();
+        (is_follower && self.follower().leader_has_tokens()) || self.can_get_allowance(query.moment())
     }
 
     /// Makes a follower's cell report to the leader soon, because outdated weights may have cost it a placement.
@@ -279,10 +321,11 @@ impl Cell {
         if !settings.delivers(query.now_ms) {
             return Err(if settings.active { DecisionReason::OutsideFlight } else { DecisionReason::NotActive });
         }
-        let off_target = settings.off_target(query.market, query.surface);
-        if let Some(off_target) =
-            off_target.or_else(|| query.opt_ins.terms().err().filter(|_| settings.goal == GoalKind::OptIn))
-        {
+        let mut off_target = settings.off_target(query.market, query.surface);
+        if off_target.is_none() && settings.goal == GoalKind::OptIn {
+            off_target = query.opt_ins.terms().err();
+        }
+        if let Some(off_target) = off_target {
             if !query.is_dry_run {
                 self.sample_off_target(off_target, query.now_ms);
             }
@@ -292,12 +335,14 @@ impl Cell {
                 OffTarget::NoLimit => DecisionReason::NoCostLimit,
             });
         }
+        // The catalog may still list the campaign under a track that an edit has just removed.
         if settings.tracks.binary_search(&track).is_err() {
             return Err(DecisionReason::Unspecified);
         }
         if self.funds.is_exhausted() { Err(DecisionReason::BudgetExhausted) } else { Ok(()) }
     }
 
+    /// Issues a token from this cell's own allowance.
     pub(super) fn try_take(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
         if !settings.delivers(query.now_ms) {
             return Err(TakeRefused::NotServing);
@@ -305,14 +350,17 @@ impl Cell {
         if self.shard.hosts_actors() {
             return self.take_here(query, settings);
         }
-        match self.follower().can_count(query, settings).then(|| self.take_here(query, settings)) {
-            Some(decided @ (Ok(_) | Err(TakeRefused::FrequencyCap))) => decided,
-            _ if self.follower().expects_token(query, settings) => {
-                self.follower().note_missing_token();
-                Err(TakeRefused::NoAllowance)
+        // A follower issues a token only if it can check the campaign's frequency cap by itself.
+        if self.follower().can_count(query, settings) {
+            let taken = self.take_here(query, settings);
+            if matches!(taken, Ok(_) | Err(TakeRefused::FrequencyCap)) {
+                return taken;
             }
-            _ => Err(TakeRefused::NoAllowance),
         }
+        if self.follower().expects_token(query, settings) {
+            self.follower().note_missing_token();
+        }
+        Err(TakeRefused::NoAllowance)
     }
 
     fn take_here(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {

@@ -25,7 +25,7 @@ impl Cell {
     /// Bids as the only campaign for a candidate that is just below the slate.
     pub(crate) fn bid(&self, query: &ScoreQuery, track: u64, relevance: f64) -> Result<(), DecisionReason> {
         let context = BidContext { cutoff: relevance * 1.001, ceiling: Ceiling::NONE, has_choice: false };
-        let bid = self.bid_for_slate(query, context, (track, relevance))?;
+        let bid = self.bid_for_slate(query, context, Candidate { track, relevance })?;
         let standing = Standing { cutoff: context.cutoff, winner: bid.can_win().then_some(self.key) };
         match self.conclude(query, &bid, standing) {
             DecisionReason::Promoted => Ok(()),

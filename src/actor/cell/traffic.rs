@@ -42,17 +42,24 @@ fn add_f64(bits: &AtomicU64, x: f64) {
     }
 }
 
+/// The opportunities of a cell since its previous step.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Opportunities {
+    pub(super) all: u64,
+    /// Those that need less than the boost cap.
+    pub(super) within_reach: u64,
+}
+
 impl Traffic {
-    /// Counts an opportunity: a candidate on target, at or above the relevance floor.
-    /// Returns how many there are since the previous step, and how many of those were within reach. If it `is_closed`, as
-    /// for a track that is held back, it is sampled with a value of 0, so that the pacer does not plan to buy it.
-    pub(crate) fn opportunity(&self, value: f64, is_closed: bool, price_micros: u64) -> [u64; 2] {
+    /// Counts an opportunity, which is a candidate on target that reaches the relevance floor. If it `is_closed`, as for a
+    /// track that is held back, it is sampled with a value of 0, so that the pacer does not plan to buy it.
+    pub(crate) fn opportunity(&self, value: f64, is_closed: bool, price_micros: u64) -> Opportunities {
         let before = self.opportunities.fetch_add(1, Ordering::Relaxed);
         let sampled = before.saturating_sub(self.out_of_reach());
         self.sample(sampled, if is_closed { 0.0 } else { value }, price_micros);
         add_f64(&self.value_sum_bits, value);
         self.price_sum_micros.fetch_add(price_micros, Ordering::Relaxed);
-        [before + 1, sampled + 1]
+        Opportunities { all: before + 1, within_reach: sampled + 1 }
     }
 
     /// Counts an opportunity that no boost can win, as if it had come `weight` times. Returns the number of all
@@ -185,7 +192,7 @@ mod tests {
         let traffic = Traffic::default();
         traffic.opportunity(1.5, false, 2);
         traffic.opportunity_out_of_reach(4, 0.5, 2);
-        assert_eq!(traffic.opportunity(0.25, true, 2), [6, 2]);
+        assert_eq!(traffic.opportunity(0.25, true, 2), Opportunities { all: 6, within_reach: 2 });
         traffic.taken(7);
         traffic.lost(LostReason::PromotedShare);
         let counts = traffic.drain();

@@ -24,13 +24,30 @@ pub struct SlateRule {
 /// Sorts candidates by falling value, and equal ones by their position.
 pub(super) type Rank = (Reverse<u64>, u32);
 
-/// The bits of numbers from 0 on sort like the numbers. The addition turns -0 into 0.
+/// The sort key of a candidate with this value. The bits of floats that are not negative sort like the floats, and the
+/// addition turns -0 into 0.
 pub(super) fn rank(position: u32, value: f64) -> Rank {
     (Reverse((value + 0.0).to_bits()), position)
 }
 
 fn value_of((Reverse(bits), _): Rank) -> f64 {
     f64::from_bits(bits)
+}
+
+/// The ranks of the `count` most relevant candidates, best first. A candidate without a relevance has none.
+fn best_ranks(relevances: &[f64], count: usize) -> Vec<Rank> {
+    let mut ranks = Vec::with_capacity(relevances.len());
+    for (position, &relevance) in (0..).zip(relevances) {
+        if !relevance.is_nan() {
+            ranks.push(rank(position, relevance));
+        }
+    }
+    if count < ranks.len() {
+        ranks.select_nth_unstable(count);
+        ranks.truncate(count);
+    }
+    ranks.sort_unstable();
+    ranks
 }
 
 /// The candidates that a listener hears without promotion.
@@ -60,25 +77,20 @@ impl Organic {
     pub fn with_pins(rule: SlateRule, relevances: &[f64], mut pinned: Vec<u32>) -> Self {
         pinned.retain(|position| (*position as usize) < relevances.len());
         pinned.truncate(rule.length);
+        // The pinned tracks without a relevance have the first ranks, so fewer are left for the other candidates.
         let leading = pinned.iter().filter(|position| relevances[**position as usize].is_nan()).count();
-        let valid = || (0..).zip(relevances).filter(|(_, relevance)| !relevance.is_nan());
-        let mut ranks = Vec::with_capacity(relevances.len());
-        ranks.extend(valid().map(|(position, relevance)| rank(position, *relevance)));
         let length = rule.length.saturating_sub(leading);
         let organic_depth = rule.organic_depth.saturating_sub(leading);
-        let depth = length.max(organic_depth);
-        if depth < ranks.len() {
-            ranks.select_nth_unstable(depth);
-            ranks.truncate(depth);
-        }
-        ranks.sort_unstable();
+        let mut ranks = best_ranks(relevances, length.max(organic_depth));
         let last = ranks.last().copied();
         let last_in_depth = ranks[..organic_depth.min(ranks.len())].last().copied();
         if rule.is_own {
-            let own = valid().take_while(|(position, _)| (*position as usize) < rule.length);
-            let unpinned = own.filter(|(position, _)| !pinned.contains(position) || mutant!(PinMoved));
             ranks.clear();
-            ranks.extend(unpinned.map(|(position, relevance)| rank(position, *relevance)));
+            for (position, &relevance) in (0..).zip(relevances).take(rule.length) {
+                if !relevance.is_nan() && (!pinned.contains(&position) || mutant!(PinMoved)) {
+                    ranks.push(rank(position, relevance));
+                }
+            }
             ranks.sort_unstable();
         } else {
             ranks.truncate(length);
@@ -152,8 +164,12 @@ impl Organic {
 /// A ranker that pins a track with a huge relevance would otherwise hide the cost of all others. `relevance` returns that
 /// of each of the `length` tracks, the highest first.
 ///
-/// More than half of the slate never counts as such. Those tracks are rather all that a model has found, before some fillers.
+/// At most half of the slate is left out. A later drop in relevance rather means that the ranker has filled the slate up.
 pub fn counted_from(length: usize, relevance: impl Fn(usize) -> f64) -> usize {
-    let is_gap = |at: &usize| relevance(*at) > 0.0 && relevance(at - 1) > PIN_RATIO * relevance(*at);
-    (1..=length / 2).rfind(is_gap).unwrap_or(0)
+    for at in (1..=length / 2).rev() {
+        if relevance(at) > 0.0 && relevance(at - 1) > PIN_RATIO * relevance(at) {
+            return at;
+        }
+    }
+    0
 }

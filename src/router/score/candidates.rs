@@ -3,6 +3,7 @@
 //! A request may name a track more than once, as when two generators feed one ranker. The first mention then stands for
 //! the track with its highest relevance, and the later ones are not scored.
 
+use andante_actor::cell::Candidate;
 use andante_api::CANDIDATES_MAX;
 use andante_campaign::limits::RELEVANCE_MAX;
 
@@ -25,34 +26,55 @@ pub(super) struct Candidates<'a> {
 
 impl<'a> Candidates<'a> {
     pub(super) fn of(call: &'a SlateCall) -> Self {
-        let usable = |relevance: f64| if (0.0..=RELEVANCE_MAX).contains(&relevance) { relevance } else { f64::NAN };
-        let tracks = &call.tracks;
-        let mut relevances: Vec<f64> = call.relevances.iter().copied().map(usable).collect();
-        let repeats = repeats(tracks);
+        let mut relevances = call.relevances.clone();
+        let mut has_invalid = false;
+        for relevance in &mut relevances {
+            if !is_in_range(*relevance) {
+                *relevance = f64::NAN;
+                has_invalid = true;
+            }
+        }
+        let repeats = repeats(&call.tracks);
         for &(repeat, first) in &repeats {
             // `max` ignores NaN.
-            relevances[first] = relevances[first].max(std::mem::replace(&mut relevances[repeat], f64::NAN));
+            relevances[first] = relevances[first].max(relevances[repeat]);
+            relevances[repeat] = f64::NAN;
         }
-        let has_invalid = !call.relevances.iter().all(|relevance| (0.0..=RELEVANCE_MAX).contains(relevance));
-        let mut candidates = Self { call, tracks, relevances, repeats, above_range: Vec::new(), has_invalid };
+        let mut candidates =
+            Self { call, tracks: &call.tracks, relevances, repeats, above_range: Vec::new(), has_invalid };
         if has_invalid && call.relevances.iter().any(|relevance| *relevance > RELEVANCE_MAX) {
-            let above = candidates.by_given_relevance(|_, given| given > RELEVANCE_MAX);
-            candidates.above_range = above.into_iter().map(|(position, _)| position).collect();
-            candidates.above_range.iter().for_each(|position| candidates.relevances[*position as usize] = f64::NAN);
+            candidates.above_range = candidates.by_given_relevance(|given| given > RELEVANCE_MAX);
+            // Such a track is pinned, even if another mention gives it a valid relevance.
+            for &position in &candidates.above_range {
+                candidates.relevances[position as usize] = f64::NAN;
+            }
         }
         candidates
     }
 
-    /// The position and the highest given relevance of each track that `is_wanted`, the highest first and NaN last.
-    fn by_given_relevance(&self, is_wanted: impl Fn(usize, f64) -> bool) -> Vec<(u32, f64)> {
-        let firsts = (0..self.len()).filter(|position| !self.is_repeat(*position));
-        let given = firsts.map(|position| (position, self.given_relevance(position)));
-        let wanted = given.filter(|(position, relevance)| is_wanted(*position, *relevance));
-        let mut tracks: Vec<(u32, f64)> = wanted.map(|(position, relevance)| (position as u32, relevance)).collect();
-        tracks.sort_by(|(_, one), (_, other)| {
-            other.partial_cmp(one).unwrap_or_else(|| one.is_nan().cmp(&other.is_nan()))
+    /// The candidate at a position, as the cells see it.
+    #[inline]
+    pub(super) fn at(&self, position: usize) -> Candidate {
+        Candidate { track: self.tracks[position], relevance: self.relevances[position] }
+    }
+
+    /// The positions of the tracks whose highest given relevance `is_wanted`, the highest first and NaN last.
+    fn by_given_relevance(&self, is_wanted: impl Fn(f64) -> bool) -> Vec<u32> {
+        let mut tracks: Vec<(u32, f64)> = Vec::new();
+        for position in 0..self.len() {
+            if self.is_repeat(position) {
+                continue;
+            }
+            let given = self.given_relevance(position);
+            if is_wanted(given) {
+                tracks.push((position as u32, given));
+            }
+        }
+        tracks.sort_by(|(_, one), (_, other)| match other.partial_cmp(one) {
+            Some(order) => order,
+            None => one.is_nan().cmp(&other.is_nan()),
         });
-        tracks
+        tracks.into_iter().map(|(position, _)| position).collect()
     }
 
     fn is_repeat(&self, position: usize) -> bool {
@@ -61,8 +83,13 @@ impl<'a> Candidates<'a> {
 
     /// The highest relevance that the caller gave to the track at this position, even if it is out of range.
     pub(super) fn given_relevance(&self, position: usize) -> f64 {
-        let repeats = self.repeats.iter().filter(|(_, first)| *first == position);
-        repeats.map(|(repeat, _)| self.call.relevances[*repeat]).fold(self.call.relevances[position], f64::max)
+        let mut highest = self.call.relevances[position];
+        for &(repeat, first) in &self.repeats {
+            if first == position {
+                highest = highest.max(self.call.relevances[repeat]);
+            }
+        }
+        highest
     }
 
     pub(super) fn len(&self) -> usize {
@@ -77,8 +104,7 @@ impl<'a> Candidates<'a> {
     /// The positions of the tracks whose relevances are negative or NaN, the highest first. They fill a sorted slate
     /// that would otherwise be too short. A ranker that sends negative logits by mistake thus still gets its own order.
     pub(super) fn below_range(&self) -> impl Iterator<Item = u32> {
-        let below = self.by_given_relevance(|_, given| given.is_nan() || given < 0.0);
-        below.into_iter().map(|(position, _)| position)
+        self.by_given_relevance(|given| given.is_nan() || given < 0.0).into_iter()
     }
 
     /// The number of candidates whose relevances are negative or NaN. The first `own_tracks` ones may lack a relevance.
@@ -86,8 +112,13 @@ impl<'a> Candidates<'a> {
         if !self.has_invalid {
             return 0;
         }
-        let is_invalid = |(position, given): &(usize, &f64)| **given < 0.0 || given.is_nan() && *position >= own_tracks;
-        self.call.relevances.iter().enumerate().filter(is_invalid).count() as u32
+        let mut invalid = 0;
+        for (position, given) in self.call.relevances.iter().enumerate() {
+            if *given < 0.0 || (given.is_nan() && position >= own_tracks) {
+                invalid += 1;
+            }
+        }
+        invalid
     }
 
     /// An example of an invalid relevance, for the status. There is one only if the valid candidates all fit into a slate of
@@ -96,16 +127,18 @@ impl<'a> Candidates<'a> {
         if !self.has_invalid {
             return None;
         }
-        let given = &self.call.relevances;
-        let is_excused = |position: usize| position < own_tracks && given[position].is_nan();
-        let is_valid = |position: &usize| !self.relevances[*position].is_nan() || is_excused(*position);
-        let valid = (0..self.len()).filter(is_valid).count();
-        if valid > slate_length || 2 * valid >= self.distinct() {
-            return None;
+        let mut valid = 0;
+        let mut example = None;
+        for (position, &given) in self.call.relevances.iter().enumerate() {
+            let is_excused = position < own_tracks && given.is_nan();
+            if is_excused || !self.relevances[position].is_nan() {
+                valid += 1;
+            }
+            if example.is_none() && !is_excused && !is_in_range(given) {
+                example = Some(given);
+            }
         }
-        let is_example =
-            |position: &usize| !(0.0..=RELEVANCE_MAX).contains(&given[*position]) && !is_excused(*position);
-        (0..self.len()).find(is_example).map(|position| given[position])
+        if valid > slate_length || 2 * valid >= self.distinct() { None } else { example }
     }
 
     /// The relevances as the caller gave them.
@@ -129,6 +162,10 @@ impl<'a> Candidates<'a> {
     pub(super) fn repeats(&self) -> &[(usize, usize)] {
         &self.repeats
     }
+}
+
+fn is_in_range(relevance: f64) -> bool {
+    (0.0..=RELEVANCE_MAX).contains(&relevance)
 }
 
 /// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is so empty that most lookups need one

@@ -86,16 +86,16 @@ pub(super) fn cut_to_fit<L>(decisions: &mut Vec<Decided>, scoring: &Scoring<L>) 
 /// The values of [`Decided`] that do not depend on chance.
 fn steady<L>(scoring: &Scoring<L>, awarded: &Awarded, position: usize, cell: &Cell) -> (f64, f64) {
     let query = &scoring.query;
-    let track = scoring.candidates.tracks[position];
-    let relevance = scoring.candidates.relevances[position];
+    let candidate = scoring.candidates.at(position);
     let is_opt_in = cell.view().settings.goal == GoalKind::OptIn;
     if is_opt_in && query.opt_ins.terms().is_err() {
         return (0.0, f64::MAX);
     }
     let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
     let context = BidContext { cutoff: standing(&awarded.contest, position as u32).cutoff, ..scoring.auction.context };
-    let (score, needed) = cell.steady_bid(query, context, (track, relevance));
-    (if scoring.organic.contains(position as u32, relevance) { 0.0 } else { score }, needed)
+    let bid = cell.steady_bid(query, context, candidate);
+    let is_organic = scoring.organic.contains(position as u32, candidate.relevance);
+    (if is_organic { 0.0 } else { bid.score }, bid.relevance_needed)
 }
 
 impl Decided<'_> {

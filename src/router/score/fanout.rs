@@ -23,7 +23,8 @@ use crate::{
     topology::{Entry, Route, ShardSet, TrackEntries},
 };
 
-/// The time left divided by this is reserved for merging.
+/// The calls to other nodes end before the deadline, so that the contest still has time. That reserve is the time left
+/// divided by this number, within the bounds below.
 const RESERVE_PART: u32 = 8;
 const RESERVE_MIN: Duration = Duration::from_micros(200);
 const RESERVE_MAX: Duration = Duration::from_millis(5);
@@ -99,7 +100,8 @@ impl<'a> FanOut<'a> {
     /// Calls every node once. Shards whose route was stale are requested once more.
     async fn collect_bids(&mut self, deadline: Instant) {
         let left = deadline.saturating_duration_since(Instant::now());
-        let until = deadline - (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX).min(left);
+        let reserve = (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX);
+        let until = deadline - reserve.min(left);
         let mut next = NodeShards::new();
         let remote = *self.scoring.coverage.remote();
         for shard in remote.iter() {
@@ -142,7 +144,7 @@ impl<'a> FanOut<'a> {
     /// The part of the request for the node that leads these shards.
     fn part(&self, shards: ShardSet) -> NodePart {
         let context = self.scoring.auction.context;
-        // Without a cutoff, the other node could not tell which boost a candidate needs.
+        // The other node counts its bids only for a plain slate. Any other request has no cutoff or is a dry run.
         let counts = matches!(self.scoring.kind, Kind::Slate);
         let mut part = NodePart {
             shards,
@@ -170,11 +172,12 @@ impl<'a> FanOut<'a> {
             candidates: Vec::new(),
         };
         let candidates = &self.scoring.candidates;
-        for i in (0..candidates.len()).filter(|i| self.scoring.why_excluded(*i).is_none()) {
-            if self.scoring.entries(i).iter().any(|entry| shards.has(entry.shard())) {
-                part.candidates.push(i as u32);
-                part.request.tracks.push(candidates.tracks[i]);
-                part.request.relevances.push(candidates.relevances[i]);
+        for position in 0..candidates.len() {
+            let has_campaign_there = self.scoring.entries(position).iter().any(|entry| shards.has(entry.shard()));
+            if has_campaign_there && self.scoring.why_excluded(position).is_none() {
+                part.candidates.push(position as u32);
+                part.request.tracks.push(candidates.tracks[position]);
+                part.request.relevances.push(candidates.relevances[position]);
             }
         }
         part
@@ -210,8 +213,8 @@ impl<'a> FanOut<'a> {
         }
     }
 
-    /// Requests a shard once more: from its leader as known here by now, or from the `leader` that the `called` node
-    /// named.
+    /// Requests a shard once more after the `called` node did not score it. If that was already the second attempt, or if
+    /// no other node is known, the shard is missing for this `reason`.
     fn retry(
         &mut self,
         shard: ShardId,
@@ -229,29 +232,31 @@ impl<'a> FanOut<'a> {
         self.request_shard(shard, route, next);
     }
 
-    /// Takes a node's bids, if they are valid: of shards requested there, of campaigns in the catalog.
+    /// Adds a node's bids to the auction. It ignores a bid for an unknown campaign, or for a shard that was not requested
+    /// from that node.
     fn take_bids(&mut self, node: NodeId, part: &NodePart, response: &peer::ScoreResponse) {
-        let bids = response.candidates.iter().zip(&response.campaigns).zip(&response.scores);
-        for (((candidate, campaign), score), &price_micros) in bids.zip(&response.prices_micros) {
-            let Some(candidate) = part.candidates.get(*candidate as usize) else { continue };
-            let entries = self.scoring.entries(*candidate as usize);
-            let Ok(position) = entries.binary_search_by_key(campaign, Entry::key) else { continue };
-            let cell = entries[position].cell.clone();
-            let query = &self.scoring.query;
-            let bid = Bid {
-                candidate: *candidate,
-                entry: position as u32,
-                campaign: *campaign,
-                score: *score,
-                price_micros,
-                chance: chance(query.seed, *campaign),
-            };
-            // The other node has not seen the history.
-            let room =
-                query.history.map(|history| history.room(*campaign, cell.view().settings.frequency, query.now_ms));
-            let cap_room = room.filter(|_| cell.view().settings.frequency.is_set()).unwrap_or(u32::MAX);
+        let peer::ScoreResponse { candidates, campaigns, scores, prices_micros, .. } = response;
+        // The four lists have one entry for each bid.
+        let bids = candidates.len().min(campaigns.len()).min(scores.len()).min(prices_micros.len());
+        for at in 0..bids {
+            let campaign = campaigns[at];
+            let score = scores[at];
+            let Some(&candidate) = part.candidates.get(candidates[at] as usize) else { continue };
+            let entries = self.scoring.entries(candidate as usize);
+            let Ok(entry) = entries.binary_search_by_key(&campaign, Entry::key) else { continue };
+            let cell = entries[entry].cell.clone();
             let is_asked = self.routes.get(&cell.shard.id) == Some(&Route::Remote(node));
-            if score.is_finite() && *score > 0.0 && is_asked && cap_room > 0 {
+            // The other node has not seen the history, so the frequency cap is checked here.
+            let query = &self.scoring.query;
+            let limit = cell.view().settings.frequency;
+            let cap_room = match query.history {
+                Some(history) if limit.is_set() => history.room(campaign, limit, query.now_ms),
+                _ => u32::MAX,
+            };
+            if score.is_finite() && score > 0.0 && is_asked && cap_room > 0 {
+                let price_micros = prices_micros[at];
+                let chance = chance(query.seed, campaign);
+                let bid = Bid { candidate, entry: entry as u32, campaign, score, price_micros, chance };
                 self.scoring.auction.add_remote(bid, &cell, cap_room);
             }
         }
@@ -280,8 +285,8 @@ fn route(routes: &BTreeMap<ShardId, Route>, entry: &Entry) -> Route {
     routes.get(&entry.shard()).copied().unwrap_or(Route::Local)
 }
 
-/// Where to request a shard after the `called` node did not score it: from its leader as known here `now`, or from the
-/// `leader` that the node named.
+/// Where to request a shard after the `called` node did not score it. This node's route `now` goes first, unless it leads
+/// to the same node again. The `leader` that the called node has named comes next.
 fn next_route(now: Route, called: NodeId, leader: Option<NodeId>, me: NodeId) -> Route {
     match (now, leader) {
         (Route::Local, _) => Route::Local,

@@ -1,6 +1,6 @@
 //! Answers other nodes' routers, which ask for bids that only this node can make.
 
-use andante_actor::cell::{BidContext, OptInAccess, ScoreQuery};
+use andante_actor::cell::{BidContext, Candidate, OptInAccess, ScoreQuery};
 use andante_api::CANDIDATES_MAX;
 use andante_campaign::{guardrails::ListenerHistory, listener_cost::Ceiling, opt_in::OptInTerms};
 use andante_cluster::ShardId;
@@ -58,7 +58,7 @@ impl Router {
                 if self.blocked.stops(&cell.view().settings.owner, *track) {
                     continue;
                 }
-                if let Some(bid) = cell.bid_alone(&query, context, (*track, *relevance)) {
+                if let Some(bid) = cell.bid_alone(&query, context, Candidate { track: *track, relevance: *relevance }) {
                     if !query.is_dry_run {
                         cell.traffic().expect_placement();
                         cell.traffic().won();

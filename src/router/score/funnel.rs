@@ -51,20 +51,22 @@ fn why_not_placed<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placed: &Placed) -> C
     if placed.options.hold_out {
         return Cause::Text("the listener is held out".into());
     }
-    let obstacle = |position: usize| {
-        let cell = &scoring.entries(position).first()?.cell;
-        let candidate = (scoring.candidates.tracks[position], scoring.candidates.relevances[position]);
-        Some(cell.obstacle(&scoring.query, candidate).or_else(|| scoring.why_excluded(position)))
-    };
-    let obstacles: Vec<Option<DecisionReason>> =
-        (0..scoring.lists.len()).filter_map(obstacle).take(CANDIDATES_EXAMINED).collect();
-    let count = |obstacle: &&Option<DecisionReason>| obstacles.iter().filter(|other| other == obstacle).count();
-    match obstacles.iter().max_by_key(count) {
-        Some(Some(reason @ (NotActive | OutsideFlight | BudgetExhausted | DailyCap))) => {
-            Cause::Resting(detail(*reason))
+    // An entry is `None` if nothing but its boost has kept the candidate out.
+    let mut obstacles: Vec<Option<DecisionReason>> = Vec::new();
+    for position in 0..scoring.lists.len() {
+        let Some(entry) = scoring.entries(position).first() else { continue };
+        let of_campaign = entry.cell.obstacle(&scoring.query, scoring.candidates.at(position));
+        obstacles.push(of_campaign.or_else(|| scoring.why_excluded(position)));
+        if obstacles.len() == CANDIDATES_EXAMINED {
+            break;
         }
-        Some(Some(reason)) => Cause::Text(detail(*reason).into()),
-        _ if !placed.refused.is_empty() => Cause::Text("the winners get no tokens".into()),
-        _ => Cause::NoWinner,
+    }
+    let count = |obstacle: &Option<DecisionReason>| obstacles.iter().filter(|other| *other == obstacle).count();
+    let commonest = obstacles.iter().copied().max_by_key(count).flatten();
+    match commonest {
+        Some(reason @ (NotActive | OutsideFlight | BudgetExhausted | DailyCap)) => Cause::Resting(detail(reason)),
+        Some(reason) => Cause::Text(detail(reason).into()),
+        None if !placed.refused.is_empty() => Cause::Text("the winners get no tokens".into()),
+        None => Cause::NoWinner,
     }
 }

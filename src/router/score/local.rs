@@ -75,9 +75,11 @@ impl Router {
             Kind::Slate | Kind::Explanation { .. } => {}
             Kind::Scores => scoring.auction = scoring.auction.without_cutoff(),
             Kind::Proposal { tracks, .. } => {
+                // Pacing learns from an auction by relevance, so a proposal first runs as a plain slate.
                 scoring.kind = Kind::Slate;
                 scoring.collect_bids(is_local);
-                // Another node may have given the scores, and a track may have been blocked since.
+                // A track without a campaign here may still have had a score. The node that gave the scores may know
+                // more campaigns, or the track may have been blocked since.
                 let lacks_campaigns = self.topology.catalog.stale_shards().iter().next().is_some();
                 scoring.turn_to_proposal(tracks, |track| lacks_campaigns || self.blocked.hashes().contains(&track));
                 scoring.kind = asked.kind;
@@ -132,20 +134,7 @@ impl Router {
         for (repeat, _) in candidates.repeats() {
             lists[*repeat] = None;
         }
-        let blocked_tracks = self.blocked.hashes();
-        let mut blocked = Vec::new();
-        if !blocked_tracks.is_empty() {
-            for (position, (list, track)) in lists.iter_mut().zip(candidates.tracks).enumerate() {
-                if !blocked_tracks.contains(track) {
-                    continue;
-                }
-                // A blocked track gets no bids. An explanation still names its campaigns.
-                let Some(entries) = list.take() else { continue };
-                if explains {
-                    blocked.push((position, entries.clone()));
-                }
-            }
-        }
+        let blocked = self.take_out_blocked(&mut lists, candidates.tracks, explains);
         let mut skipped: Vec<u64> = request.skipped_track_ids.iter().map(track_key).collect();
         skipped.sort_unstable();
         let of_listener = listener_room(settings.listener_cap, request.promoted_recently);
@@ -172,16 +161,43 @@ impl Router {
         }
     }
 
+    /// Removes the campaigns of blocked tracks from `lists`, so that they make no bids. If the request `explains` its
+    /// decisions, returns them with the positions of their tracks.
+    fn take_out_blocked(
+        &self,
+        lists: &mut [Option<&TrackEntries>],
+        tracks: &[u64],
+        explains: bool,
+    ) -> Vec<(usize, TrackEntries)> {
+        let blocked_tracks = self.blocked.hashes();
+        let mut blocked = Vec::new();
+        if blocked_tracks.is_empty() {
+            return blocked;
+        }
+        for (position, track) in tracks.iter().enumerate() {
+            if blocked_tracks.contains(track)
+                && let Some(entries) = lists[position].take()
+                && explains
+            {
+                blocked.push((position, entries.clone()));
+            }
+        }
+        blocked
+    }
+
     /// The node that scores a shard. While the shard has no leader, its former leader does that if it can be reached,
     /// because its cells still issue the tokens of their open allowances.
     pub(super) fn route(&self, shard: ShardId, monotonic_ms: u64) -> Route {
-        match self.topology.shards.route(shard, self.topology.me, monotonic_ms) {
-            Route::NoLeader => {
-                let last = self.topology.shards.last_leader(shard).filter(|node| *node != self.topology.me);
-                last.filter(|node| self.topology.host.away(*node).is_none()).map_or(Route::NoLeader, Route::Remote)
-            }
-            known => known,
+        let Topology { host, me, shards, .. } = &*self.topology;
+        let route = shards.route(shard, *me, monotonic_ms);
+        if route == Route::NoLeader
+            && let Some(former) = shards.last_leader(shard)
+            && former != *me
+            && host.away(former).is_none()
+        {
+            return Route::Remote(former);
         }
+        route
     }
 
     /// Whether this node can score any shard, by itself or through a leader that it can reach.

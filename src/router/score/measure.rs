@@ -28,7 +28,7 @@ impl Router {
         let request = &scoring.call.fields;
         let source = Source { surface_hash: scoring.surface.hash, surface: &request.surface, model: &request.model };
         self.listener_costs.observe(source, concluded.cost, scoring.query.monotonic_ms);
-        // For a proposal, the cells have counted what its relevances led them to expect.
+        // The cells have already counted a proposal, in the auction by relevance that came before it.
         if matches!(scoring.kind, Kind::Slate) {
             count_in_cells(&scoring, &placed, is_remote);
         }
@@ -69,7 +69,9 @@ fn count_in_cells<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placed: &Placed, is_r
             entry.cell.traffic().expect_placement();
         }
     };
-    placed.winners().iter().chain(&placed.surplus).for_each(count);
+    for winner in placed.winners().iter().chain(&placed.surplus) {
+        count(winner);
+    }
     for (winner, status) in &placed.refused {
         // A node that knew the listener's placements would not have bid.
         if *status != ClaimStatus::FrequencyCap {

@@ -38,7 +38,6 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, awarded: &Awarded, d
     let of_one = |&Decided { position, cell, reason, .. }: &Decided| {
         let candidate = position as u32;
         let is_opt_in = cell.view().settings.goal == GoalKind::OptIn;
-        let track = candidates.tracks[position];
         let relevance = candidates.relevances[position];
         let standing = if is_opt_in { Standing::of_opt_in } else { Standing::of };
         let cutoff = Some(standing(contest, candidate).cutoff)
@@ -50,7 +49,7 @@ pub(super) fn odds<L: AsRef<[Entry]>>(scoring: &Scoring<L>, awarded: &Awarded, d
                 return 0.0;
             }
             let (admitted, price_micros, score_at) =
-                cell.bid_by_draw(query, scoring.auction.context, (track, relevance));
+                cell.bid_by_draw(query, scoring.auction.context, candidates.at(position));
             let to_beat = own_rivals.to_beat(cell.key, candidate);
             let has_room = |score: &f64| {
                 to_beat.is_none_or(|rival| best_first(&(relevance * (1.0 + score), candidate), &rival).is_lt())

@@ -18,7 +18,7 @@ const RUN_MIN: usize = 8;
 /// Neighbours among the campaigns of one candidate.
 pub(super) struct Run<'a> {
     pub(super) candidate: usize,
-    /// The place of the first entry in the candidate's list.
+    /// The position of the first entry in the candidate's list.
     pub(super) first_entry: u32,
     pub(super) entries: &'a [Entry],
 }
@@ -31,15 +31,20 @@ pub(super) struct Runs<'a> {
     bids: usize,
     passes: usize,
     /// The pass and the list of the next run.
-    next: (usize, usize),
+    pass: usize,
+    next_list: usize,
 }
 
 impl<'a> Runs<'a> {
     pub(super) fn of<L: AsRef<[Entry]>>(all: &'a [Option<L>], needs_preload: bool) -> Self {
         let mut lists = Vec::with_capacity(all.iter().flatten().count());
-        lists.extend(all.iter().enumerate().filter_map(|(candidate, list)| Some((candidate, list.as_ref()?.as_ref()))));
-        let bids = lists.iter().map(|(_, list)| list.len()).sum();
-        Self { passes: passes(bids, lists.len()), lists, needs_preload, bids, next: (0, 0) }
+        let mut bids = 0;
+        for (candidate, list) in all.iter().enumerate() {
+            let Some(list) = list else { continue };
+            lists.push((candidate, list.as_ref()));
+            bids += list.as_ref().len();
+        }
+        Self { passes: passes(bids, lists.len()), lists, needs_preload, bids, pass: 0, next_list: 0 }
     }
 
     /// The number of entries in all runs.
@@ -47,43 +52,66 @@ impl<'a> Runs<'a> {
         self.bids
     }
 
-    /// With several passes, only the longest run of each is loaded, because the others often repeat its cells.
-    fn preload(&self, pass: usize, is_read: impl Fn(usize, &Cell) -> bool) {
+    /// The next run. `is_read` says whether the request will read a cell for the candidate at a position.
+    pub(super) fn next(&mut self, is_read: impl Fn(usize, &Cell) -> bool) -> Option<Run<'a>> {
+        if self.pass == self.passes || self.lists.is_empty() {
+            return None;
+        }
+        if self.next_list == 0 && self.needs_preload {
+            self.preload_pass(is_read);
+        }
+        let run = self.run(self.next_list);
+        self.next_list += 1;
+        if self.next_list == self.lists.len() {
+            self.pass += 1;
+            self.next_list = 0;
+        }
+        Some(run)
+    }
+
+    /// The part of one list that the current pass reads.
+    fn run(&self, list: usize) -> Run<'a> {
+        let (candidate, entries) = self.lists[list];
+        let part = part_of_list(entries.len(), self.pass, self.passes);
+        Run { candidate, first_entry: part.start as u32, entries: &entries[part] }
+    }
+
+    /// Brings the cells of the current pass into the processor's caches. With several passes, it loads only the longest
+    /// run, because the other runs often repeat its cells.
+    fn preload_pass(&self, is_read: impl Fn(usize, &Cell) -> bool) {
+        let mut lists = 0..self.lists.len();
+        if self.passes > 1 {
+            let longest = lists.max_by_key(|list| self.run(*list).entries.len()).expect("a pass has a list");
+            lists = longest..longest + 1;
+        }
         let mut cells = Vec::with_capacity(self.bids.min(CACHED_CAMPAIGNS));
-        let mut add = |(candidate, run): (usize, &'a [Entry])| {
-            let read = run.iter().map(|entry| &*entry.cell).filter(|cell| is_read(candidate, cell));
-            cells.extend(read.take(CACHED_CAMPAIGNS - cells.len()));
-        };
-        let runs =
-            self.lists.iter().map(|(candidate, list)| (*candidate, &list[places(list.len(), pass, self.passes)]));
-        if self.passes == 1 {
-            runs.for_each(add);
-        } else if let Some(longest) = runs.max_by_key(|(_, run)| run.len()) {
-            add(longest);
+        for list in lists {
+            let run = self.run(list);
+            for entry in run.entries {
+                if cells.len() < CACHED_CAMPAIGNS && is_read(run.candidate, &entry.cell) {
+                    cells.push(&*entry.cell);
+                }
+            }
         }
         Cell::preload(&cells);
     }
-
-    /// The next run. `is_read` says whether the request will read a cell for the candidate at a position.
-    pub(super) fn next(&mut self, is_read: impl Fn(usize, &Cell) -> bool) -> Option<Run<'a>> {
-        let (pass, at) = self.next;
-        let (candidate, list) = *self.lists.get(at).filter(|_| pass < self.passes)?;
-        if at == 0 && self.needs_preload {
-            self.preload(pass, is_read);
-        }
-        self.next = if at + 1 < self.lists.len() { (pass, at + 1) } else { (pass + 1, 0) };
-        let places = places(list.len(), pass, self.passes);
-        Some(Run { candidate, first_entry: places.start as u32, entries: &list[places] })
-    }
 }
 
+/// How many passes a request needs for this many bids on this many candidates.
 fn passes(bids: usize, lists: usize) -> usize {
-    bids.div_ceil(CACHED_CAMPAIGNS.max(lists * RUN_MIN)).max(1)
+    let bids_per_pass = CACHED_CAMPAIGNS.max(lists * RUN_MIN);
+    bids.div_ceil(bids_per_pass).max(1)
 }
 
-/// The places that one of several passes reads in a list of this length.
-fn places(length: usize, pass: usize, passes: usize) -> Range<usize> {
-    if passes == 1 { 0..length } else { length * pass / passes..length * (pass + 1) / passes }
+/// The positions that one of several passes reads in a list of this length.
+fn part_of_list(length: usize, pass: usize, passes: usize) -> Range<usize> {
+    // Most requests have one pass, and need no division.
+    if passes == 1 {
+        return 0..length;
+    }
+    let start = length * pass / passes;
+    let end = length * (pass + 1) / passes;
+    start..end
 }
 
 #[cfg(test)]
@@ -94,10 +122,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_passes_read_each_place_once_and_in_order(lengths in prop::collection::vec(1..3_000usize, 1..20)) {
+        fn the_passes_read_each_entry_once_and_in_order(lengths in prop::collection::vec(1..3_000usize, 1..20)) {
             let passes = passes(lengths.iter().sum(), lengths.len());
             for length in lengths {
-                prop_assert!((0..passes).flat_map(|pass| places(length, pass, passes)).eq(0..length));
+                prop_assert!((0..passes).flat_map(|pass| part_of_list(length, pass, passes)).eq(0..length));
             }
         }
     }

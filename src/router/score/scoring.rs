@@ -11,12 +11,7 @@ use andante_base::blocked::OwnerBlocks;
 use andante_campaign::{guardrails::ListenerHistory, merge::Bid, slate::Organic};
 use andante_cluster::ShardId;
 
-use super::{
-    call::SlateCall,
-    candidates::Candidates,
-    coverage::ShardCoverage,
-    runs::{Run, Runs},
-};
+use super::{call::SlateCall, candidates::Candidates, coverage::ShardCoverage, runs::Runs};
 use crate::topology::{Entry, TrackEntries};
 
 /// What a request asks for.
@@ -107,34 +102,32 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
 
     /// Collects the bids of this node's cells in the shards that `is_local` accepts.
     pub(super) fn collect_bids(&mut self, mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool) {
-        let query = &self.query;
         let mut runs = Runs::of(&self.lists, self.needs_preload);
         self.auction.reserve(runs.bids());
-        while let Some(Run { candidate: i, first_entry, entries }) =
-            runs.next(|candidate, cell| self.auction.reads(cell, self.candidates.relevances[candidate]))
+        while let Some(run) = runs.next(|position, cell| self.auction.reads(cell, self.candidates.relevances[position]))
         {
-            let track = self.candidates.tracks[i];
-            let relevance = self.candidates.relevances[i];
-            let excluded = self.why_excluded(i);
-            let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
-            for (position, entry) in
-                (first_entry..).zip(entries).filter(|(_, entry)| is_local(&mut self.coverage, entry.shard()))
-            {
-                let entered = match excluded {
-                    _ if owner_blocks.is_some_and(|blocks| blocks.pauses(&entry.cell.view().settings.owner)) => {
-                        Err(DecisionReason::NotActive)
-                    }
-                    _ if owner_blocks.is_some_and(|blocks| blocks.stops(&entry.cell.view().settings.owner, track)) => {
-                        Err(DecisionReason::TrackBlocked)
-                    }
+            let position = run.candidate as u32;
+            let candidate = self.candidates.at(run.candidate);
+            let excluded = self.why_excluded(run.candidate);
+            let owner_blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(candidate.track));
+            for (number, entry) in (run.first_entry..).zip(run.entries) {
+                if !is_local(&mut self.coverage, entry.shard()) {
+                    continue;
+                }
+                let cell = &*entry.cell;
+                let blocked = owner_blocks.and_then(|blocks| why_blocked(blocks, cell, candidate.track));
+                let refusal = match blocked.or(excluded) {
+                    // A cell counts the candidates that play anyway, so that it can explain a low delivery.
                     Some(DecisionReason::Organic) if self.kind.has_cutoff() => {
-                        Err(entry.cell.pass_organic(query, track))
+                        Some(cell.pass_organic(&self.query, candidate.track))
                     }
-                    Some(reason) => Err(reason),
-                    None => self.auction.bid(query, &entry.cell, (i as u32, position), (track, relevance)),
+                    Some(reason) => Some(reason),
+                    None => self.auction.bid(&self.query, cell, position, number, candidate).err(),
                 };
-                if let Some(reason) = entered.err().filter(|_| self.explains) {
-                    self.refusals.push((i as u32, entry.key(), reason));
+                if let Some(reason) = refusal
+                    && self.explains
+                {
+                    self.refusals.push((position, cell.key, reason));
                 }
             }
         }
@@ -163,13 +156,17 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         }
     }
 
-    /// Calls the auction with this request.
+    /// Runs `call` with this request in the form that the auction needs.
     pub(super) fn with_auction_request<T>(&self, call: impl FnOnce(&AuctionRequest) -> T) -> T {
         let is_barred = |position: u32, cell: &Cell| {
             let track = self.candidates.tracks[position as usize];
-            let blocks = self.owner_blocks.as_deref().filter(|blocks| blocks.concern(track));
-            blocks.is_some_and(|blocks| blocks.stops(&cell.view().settings.owner, track))
-                || self.skipped.binary_search(&track).is_ok()
+            if let Some(blocks) = &self.owner_blocks
+                && blocks.concern(track)
+                && blocks.stops(&cell.view().settings.owner, track)
+            {
+                return true;
+            }
+            self.skipped.binary_search(&track).is_ok()
         };
         call(&AuctionRequest {
             is_barred: &is_barred,
@@ -188,6 +185,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
 
     /// Ends the auction with its final contest, of which these winners are played.
     pub(super) fn conclude(&mut self, awarded: &Awarded, played: &[Bid]) -> Concluded {
+        // The auction is taken out for a moment, because it changes while it reads the rest of the request.
         let mut auction = std::mem::take(&mut self.auction);
         let cells = |position: u32| self.entries(position as usize);
         let concluded = self.with_auction_request(|request| auction.conclude(request, cells, awarded, played));
@@ -210,49 +208,40 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
     }
 }
 
+/// Why the blocks of single owners keep a campaign from promoting a track.
+fn why_blocked(blocks: &OwnerBlocks, cell: &Cell, track: u64) -> Option<DecisionReason> {
+    let owner = &cell.view().settings.owner;
+    if blocks.pauses(owner) {
+        Some(DecisionReason::NotActive)
+    } else if blocks.stops(owner, track) {
+        Some(DecisionReason::TrackBlocked)
+    } else {
+        None
+    }
+}
+
 impl<'a> Scoring<'a, &TrackEntries> {
     /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
     pub(super) fn into_owned(self) -> Scoring<'a, TrackEntries> {
-        let Self {
-            call,
-            kind,
-            query,
-            id,
-            explains,
-            surface,
-            candidates,
-            organic,
-            auction,
-            skipped,
-            room,
-            is_listener_capped,
-            lists,
-            needs_preload,
-            blocked,
-            owner_blocks,
-            coverage,
-            refusals,
-        } = self;
-        let lists = lists.into_iter().map(|list| list.cloned()).collect();
         Scoring {
-            call,
-            kind,
-            query,
-            id,
-            explains,
-            surface,
-            candidates,
-            organic,
-            auction,
-            skipped,
-            room,
-            is_listener_capped,
-            lists,
-            needs_preload,
-            blocked,
-            owner_blocks,
-            coverage,
-            refusals,
+            lists: self.lists.into_iter().map(|list| list.cloned()).collect(),
+            call: self.call,
+            kind: self.kind,
+            query: self.query,
+            id: self.id,
+            explains: self.explains,
+            surface: self.surface,
+            candidates: self.candidates,
+            organic: self.organic,
+            auction: self.auction,
+            skipped: self.skipped,
+            room: self.room,
+            is_listener_capped: self.is_listener_capped,
+            needs_preload: self.needs_preload,
+            blocked: self.blocked,
+            owner_blocks: self.owner_blocks,
+            coverage: self.coverage,
+            refusals: self.refusals,
         }
     }
 }

@@ -70,7 +70,8 @@ impl Router {
         let mut backoff = RETRY;
         let mut in_line = Vec::new();
         loop {
-            for ((position, quote), attempt) in self.attempt_each(claim, std::mem::take(&mut open), deadline).await {
+            let attempts = self.attempt_each(claim, std::mem::take(&mut open), deadline).await;
+            for ((position, quote), attempt) in attempts {
                 match attempt {
                     Ok(token) => results[position] = Ok(token),
                     Err(ClaimRefused::Final(status)) => results[position] = Err(status),
@@ -80,8 +81,13 @@ impl Router {
             if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
                 break;
             }
+            // While these claims are in line, their cells make no bids that would need the same next tokens.
             in_line.clear();
-            in_line.extend(open.iter().filter_map(|(_, quote)| self.cell_of(quote)).map(WaitingClaim::new));
+            for (_, quote) in &open {
+                if let Some(cell) = self.cell_of(quote) {
+                    in_line.push(WaitingClaim::new(cell));
+                }
+            }
             backoff.sleep().await;
         }
         for (_, quote) in open {
@@ -116,6 +122,7 @@ impl Router {
         // Boxed, so that claims without a remote part have small futures.
         let answers = Box::pin(join_all(calls)).await;
         for ((position, quote), attempt) in answers.into_iter().flatten() {
+            // This node must count the leader's token for the frequency cap, as it would count one of its own.
             if let Ok(token) = &attempt {
                 if let Some(history) = &mut claim.history {
                     history.add(quote.campaign, self.topology.clock.now_ms());
@@ -195,6 +202,7 @@ impl Router {
         } else {
             Method::default()
         };
+        // Lift compares all listeners who had a winner, so the book must learn of this one even if no report follows.
         if options.measures_lift {
             let claimed = Outcome {
                 campaign: cell.key,
@@ -230,7 +238,10 @@ impl Router {
         };
         let token = self.mint(&query, cell, taken, origin, options.hold_ms);
         let now_ms = query.now_ms;
-        claim.history.iter_mut().for_each(|history| history.add(cell.key, now_ms));
+        // The placement counts against the frequency cap of the slate's further winners.
+        if let Some(history) = &mut claim.history {
+            history.add(cell.key, now_ms);
+        }
         Ok(token)
     }
 
@@ -258,15 +269,21 @@ impl Router {
         let mut response = self.shared_calls.take(&self.topology, node, call, deadline).await.ok();
         carried.apply(response.as_mut());
         let mut answers = response.unwrap_or_default().taken.into_iter();
-        let attempt = |answer: Option<peer::Taken>| {
-            let answer = answer.ok_or(ClaimRefused::Final(ClaimStatus::Unavailable))?;
-            let refused = match ClaimStatus::try_from(answer.claim_status) {
-                Ok(ClaimStatus::Unspecified) => ClaimRefused::NotYet,
-                Ok(ClaimStatus::Placed) | Err(_) => ClaimRefused::Final(ClaimStatus::Unavailable),
-                Ok(status) => ClaimRefused::Final(status),
-            };
-            Token::from_peer(answer).ok_or(refused)
-        };
-        quotes.into_iter().map(|quote| (quote, attempt(answers.next()))).collect()
+        quotes.into_iter().map(|quote| (quote, token_from_peer(answers.next()))).collect()
     }
+}
+
+/// What another node's answer to a claim means. There is no answer if the call has failed.
+fn token_from_peer(answer: Option<peer::Taken>) -> Result<Token, ClaimRefused> {
+    let Some(answer) = answer else { return Err(ClaimRefused::Final(ClaimStatus::Unavailable)) };
+    let status = ClaimStatus::try_from(answer.claim_status);
+    if let Some(token) = Token::from_peer(answer) {
+        return Ok(token);
+    }
+    Err(match status {
+        Ok(ClaimStatus::Unspecified) => ClaimRefused::NotYet,
+        // The answer lacks the token that it announces, or its status is unknown here.
+        Ok(ClaimStatus::Placed) | Err(_) => ClaimRefused::Final(ClaimStatus::Unavailable),
+        Ok(status) => ClaimRefused::Final(status),
+    })
 }

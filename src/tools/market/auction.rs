@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use andante_actor::{
     auction::{Auction, AuctionRequest, Awarded, Refused},
-    cell::{Cell, ScoreQuery},
+    cell::{Candidate, Cell, ScoreQuery},
 };
 use andante_campaign::{listener_cost::SlateCost, merge::Bid, slate::Organic};
 
@@ -30,12 +30,13 @@ impl Field {
     /// Asks the cells for their bids on the candidates that a ranker's model may add.
     fn bid_without_cutoff(&self, auction: &mut Auction, query: &ScoreQuery) {
         for (position, cells) in (0..).zip(&self.cells) {
-            let candidate = (self.tracks[position as usize], self.relevances[position as usize]);
-            if self.organic.plays_anyway(position, candidate.1) || self.organic.is_left_out(position) {
+            let track = self.tracks[position as usize];
+            let relevance = self.relevances[position as usize];
+            if self.organic.plays_anyway(position, relevance) || self.organic.is_left_out(position) {
                 continue;
             }
             for (entry, cell) in (0..).zip(cells) {
-                let _why_not = auction.bid(query, cell, (position, entry), candidate);
+                let _why_not = auction.bid(query, cell, position, entry, Candidate { track, relevance });
             }
         }
     }
@@ -69,7 +70,7 @@ impl SlateAuction {
                 if field.organic.contains(position, relevance) {
                     cell.pass_organic(query, track);
                 } else {
-                    let _why_not = auction.bid(query, cell, (position, entry), (track, relevance));
+                    let _why_not = auction.bid(query, cell, position, entry, Candidate { track, relevance });
                 }
             }
         }
