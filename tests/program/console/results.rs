@@ -161,12 +161,15 @@ fn every_list_shows_a_labels_blocked_tracks_and_no_other_labels() {
             ("track get fj-1 fj-3", 1),
             ("campaign get now", 3),
             ("report --by track", 1),
-            ("campaign explain now", 1),
             ("opt-in show --owner fjord --by track", 1),
         ] {
             let text = node.run(&format!("{line} --token {}", token.trim()));
             assert!(text.matches("(blocked)").count() == marks && !text.contains("disputed"), "{line}: {text}");
         }
+        // An explanation gives the operator the reasons for the blocks.
+        let explained = node.run(&format!("campaign explain now --token {}", token.trim()));
+        assert_eq!(explained.matches("(blocked)").count(), 1, "{explained}");
+        assert_eq!(explained.contains("disputed"), *token == node.operator, "{explained}");
     }
     let listed = json(&format!("track blocked --token {}", token.trim()));
     let ids = Vec::from_iter(listed["tracks"].as_array().expect("a list").iter().map(|block| &block["track_id"]));
