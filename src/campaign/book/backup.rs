@@ -27,14 +27,14 @@ use crate::{
         keys::campaign_key,
         limits::*,
         record_keys::{CAP_PLAYS, FEED, META},
-        refusals::refused,
+        refusals::{Refused, refused},
         restore::campaign_state,
         tails,
         unsaved::Part,
     },
     proto::{
-        self, CampaignBackup, FeedEvent, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration, Restore,
-        RestoreCampaigns, RestoreFinish, ShardMeta, TailBackup, command::Kind, restore::Step,
+        self, CampaignBackup, Counters, FeedEvent, GrantReply, GrantStatus, Holder, Refusal, Reply, Restoration,
+        Restore, RestoreBegin, RestoreCampaigns, RestoreFinish, ShardMeta, TailBackup, command::Kind, restore::Step,
     },
 };
 
@@ -44,8 +44,8 @@ const BACKUP_ID_BYTES: usize = 16;
 /// The counters and the revision of a restored campaign must be below this, so that they never overflow.
 const COUNT_MAX: u64 = MICROS_MAX;
 
-/// The holder of an allowance whose tokens cannot bill. No node has the id 0. The real holder's ids may also exist in the
-/// new cluster, and that holder would issue the same tokens again.
+/// The holder of a restored allowance whose tokens cannot bill. No node has the id 0. A backup never names the real holder,
+/// because a node of the new cluster could have the same ids, and would then issue the same tokens again.
 const NO_HOLDER: Holder = Holder { node_id: 0, boot_id: 0, cell_epoch: 0 };
 /// The holder of an allowance whose tokens the old cluster has issued, and which still bill.
 const FORMER_HOLDER: Holder = Holder { node_id: 0, boot_id: 0, cell_epoch: 1 };
@@ -80,6 +80,12 @@ pub struct ShardBackup {
     pub next_incarnation: u32,
 }
 
+/// A campaign from a backup that has passed all checks, and that the book does not have yet.
+struct Checked {
+    state: CampaignState,
+    history: Records,
+}
+
 impl ShardBackup {
     /// The entries of the campaigns. Each is built when the iterator reaches it.
     pub fn campaigns(&self, form: EntryForm) -> impl ExactSizeIterator<Item = CampaignBackup> + Send + use<> {
@@ -92,13 +98,13 @@ impl ShardBackup {
         tails::to_backup(&self.archive)
     }
 
-    /// The entries of the removed campaigns, the journal, the accounts and the former tracks, as
-    /// `RestoreCampaigns.final_ledgers` has them.
+    /// The entries of the removed campaigns, the journal, the accounts and the former tracks. A restore takes all of them in
+    /// the field `RestoreCampaigns.final_ledgers`.
     pub fn removed(&self) -> impl Iterator<Item = proto::Campaign> + Send + use<> {
         let archive = self.archive.clone();
         let removed = self.removed.clone().into_iter().map(move |((key, incarnation), final_ledger)| {
-            let entry =
-                proto::Campaign { key, incarnation, ..final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default() };
+            let ledger = final_ledger.map(Arc::unwrap_or_clone).unwrap_or_default();
+            let entry = proto::Campaign { key, incarnation, ..ledger };
             archive.records((key, incarnation)).to_backup(entry)
         });
         let journal = journal::to_backup(&self.archive).into_iter().chain(accounts::to_backup(&self.archive));
@@ -117,6 +123,7 @@ impl CampaignState {
                 closed.extend(self.closed.values().map(|allowance| allowance.to_backup(form)));
             }
             EntryForm::WithoutTokens => {
+                // The new cluster assigns a new incarnation, so that no old token matches the campaign.
                 campaign.incarnation = 0;
                 campaign.token_terms = self.terms_without_tokens();
                 campaign.cut_reserves.clear();
@@ -164,18 +171,7 @@ impl CampaignState {
                 return Err(format!("allowance {} exists twice", record.number));
             }
         }
-        let mut counters = state.counters;
-        let outcomes = Note::ALL.map(|note| *note.counter(&mut counters));
-        let counts = [
-            state.revision,
-            counters.granted,
-            counters.refused_closed,
-            counters.held_out,
-            counters.held_out_streams,
-            counters.unfunded,
-            counters.displaced,
-        ];
-        if outcomes.into_iter().chain(counts).any(|count| count >= COUNT_MAX) {
+        if state.highest_count() >= COUNT_MAX {
             return Err("one of its counts is too high".into());
         }
         if !state.requests.iter().all(|request| (1..=REQUEST_ID_BYTES_MAX).contains(&request.id.len())) {
@@ -185,10 +181,25 @@ impl CampaignState {
         state.check_history(&history)?;
         Ok(state)
     }
+
+    /// The highest of the campaign's revision and its counters of granted tokens and of outcomes.
+    fn highest_count(&self) -> u64 {
+        let mut counters = self.counters;
+        let Counters { granted, refused_closed, held_out, held_out_streams, unfunded, displaced, .. } = counters;
+        let mut highest = self.revision;
+        for count in [granted, refused_closed, held_out, held_out_streams, unfunded, displaced] {
+            highest = highest.max(count);
+        }
+        for note in Note::ALL {
+            highest = highest.max(*note.counter(&mut counters));
+        }
+        highest
+    }
 }
 
 impl Allowance {
     fn to_backup(&self, form: EntryForm) -> proto::Allowance {
+        // The campaign's entry has the key and the incarnation, so the allowance does not repeat them.
         let record = self.to_proto(0, 0);
         match form {
             EntryForm::WithTokens if self.holder == NO_HOLDER => record,
@@ -220,8 +231,10 @@ impl Allowance {
 }
 
 impl Book {
-    /// The records of a backup. Later commands have the same effect on their campaigns, ledgers and accounts as on this
-    /// book's. The feed and the plays for frequency caps are left out, because they name listeners and no restore needs them.
+    /// Returns the records for a backup. A book that is read from them applies later commands to its campaigns, ledgers and
+    /// accounts just as this book does.
+    ///
+    /// The feed and the plays for frequency caps are left out, because they name listeners and no restore needs them.
     pub fn records_for_backup(&self) -> impl Iterator<Item = Record> + Send + use<> {
         self.snapshot().filter_map(|record| match record.key[0] {
             FEED | CAP_PLAYS => None,
@@ -233,7 +246,7 @@ impl Book {
         })
     }
 
-    /// All campaigns as of now.
+    /// Captures the book's present campaigns and histories, from which the entries for a restore are built.
     pub fn back_up(&self) -> ShardBackup {
         let histories = self.removed.within(Bound::Unbounded, None).map(|(_, id)| (id, None));
         let final_ledgers = self.final_ledgers.iter().map(|kept| ((kept.key, kept.incarnation), Some(kept.clone())));
@@ -269,9 +282,14 @@ impl Book {
     /// Whether a command must wait until the restore is finished. Outcomes need not wait if no old token is valid.
     pub(super) fn waits_for_restore(&self, kind: &Kind) -> bool {
         let Some(restoration) = &self.restoration else { return false };
-        !restoration.finished && (restoration.keeps_tokens || !matches!(kind, Kind::Settle(_)))
+        if restoration.finished {
+            return false;
+        }
+        let is_outcome = matches!(kind, Kind::Settle(_));
+        restoration.keeps_tokens || !is_outcome
     }
 
+    /// Applies one step of a restore. Each step can be repeated, so that an interrupted restore can start again.
     pub(super) fn restore_backup(&mut self, restore: &Restore) -> Reply {
         let Some(step) = &restore.step else {
             return refused(Refusal::UnknownCommand, "this version of Andante does not know the restore step");
@@ -279,123 +297,172 @@ impl Book {
         if restore.backup_id.len() != BACKUP_ID_BYTES {
             return refused(Refusal::Invalid, "the id of the backup is invalid");
         }
-        match (&self.restoration, step) {
-            (Some(existing), _) if existing.backup_id != restore.backup_id => {
-                refused(Refusal::WrongState, "a different backup has already been restored here, fully or in part")
-            }
-            (Some(existing), _) if existing.finished => Reply { repeated: true, ..Reply::default() },
-            (Some(_), Step::Begin(_)) => Reply { repeated: true, ..Reply::default() },
-            (Some(existing), Step::Campaigns(campaigns)) => {
-                self.restore_campaigns(&restore.backup_id, existing.form(), campaigns)
-            }
-            (Some(existing), Step::Finish(finish)) => self.finish_restore(existing.clone(), finish),
-            (None, Step::Begin(_)) if !self.is_empty() => {
-                refused(Refusal::WrongState, "the cluster already has campaigns. Restore into a new cluster")
-            }
-            // The records of a deleted campaign could be taken for those of a restored one with the same incarnation.
-            (None, Step::Begin(begin)) if begin.keeps_tokens && self.next_incarnation > 1 => {
-                refused(Refusal::WrongState, "the cluster has had campaigns. Restore into a new cluster")
-            }
-            (None, Step::Begin(begin)) => {
-                self.next_incarnation = self.next_incarnation.max(begin.next_incarnation);
-                begin.lost.into_iter().for_each(|lost| self.note_lost(&restore.backup_id, lost));
-                let backup_id = restore.backup_id.clone();
-                let keeps_tokens = begin.keeps_tokens;
-                self.restoration = Some(Restoration { backup_id, keeps_tokens, ..Restoration::default() });
-                if keeps_tokens {
-                    // Late reports can arrive before the first tick, which would otherwise turn this on.
-                    self.silences.get_or_insert_default();
-                }
-                self.changes.meta = true;
-                Reply::default()
-            }
-            (None, _) => refused(Refusal::WrongState, "no restore has been started"),
+        let Some(begun) = &self.restoration else {
+            return match step {
+                Step::Begin(begin) => self.begin_restore(&restore.backup_id, begin),
+                _ => refused(Refusal::WrongState, "no restore has been started"),
+            };
+        };
+        if begun.backup_id != restore.backup_id {
+            return refused(Refusal::WrongState, "a different backup has already been restored here, fully or in part");
+        }
+        let repeated = Reply { repeated: true, ..Reply::default() };
+        if begun.finished {
+            return repeated;
+        }
+        match step {
+            Step::Begin(_) => repeated,
+            Step::Campaigns(campaigns) => match self.restore_campaigns(&restore.backup_id, begun.form(), campaigns) {
+                Ok(()) => Reply::default(),
+                Err(refused) => refused.into_reply(),
+            },
+            Step::Finish(finish) => self.finish_restore(begun.clone(), finish),
         }
     }
 
-    /// Adds campaigns. Those that an earlier attempt has already added are left as they are.
-    fn restore_campaigns(&mut self, backup_id: &[u8], form: EntryForm, restore: &RestoreCampaigns) -> Reply {
-        // A history keeps its old incarnation, so that must be lower than those of the restored campaigns.
-        let is_older = |removed: &proto::Campaign| {
-            let is_taken = self.campaign(removed.key).is_some_and(|state| state.incarnation <= removed.incarnation);
-            removed.archive.is_empty() || (1..self.next_incarnation).contains(&removed.incarnation) && !is_taken
-        };
-        if !restore.final_ledgers.iter().all(|removed| is_final_ledger(removed) && is_older(removed)) {
-            return refused(Refusal::Invalid, "the final ledger of a deleted campaign is invalid");
+    fn begin_restore(&mut self, backup_id: &[u8], begin: &RestoreBegin) -> Reply {
+        if !self.is_empty() {
+            return refused(Refusal::WrongState, "the cluster already has campaigns. Restore into a new cluster");
         }
-        if !restore.tracks.iter().all(proto::Track::is_valid) {
-            return refused(Refusal::Invalid, "a track of the register is invalid");
+        // The records of a deleted campaign could be mistaken for those of a restored one with the same incarnation.
+        let keeps_tokens = begin.keeps_tokens;
+        if keeps_tokens && self.next_incarnation > 1 {
+            return refused(Refusal::WrongState, "the cluster has had campaigns. Restore into a new cluster");
         }
-        let mut states = BTreeMap::new();
-        let mut keys = BTreeSet::new();
-        for backup in &restore.campaigns {
-            let state = match CampaignState::from_backup(backup, form) {
-                Ok(state) => state,
-                Err(why) => return refused(Refusal::Invalid, format!("campaign {}: {why}", name_of(backup))),
-            };
-            if form == EntryForm::WithTokens && !(1..self.next_incarnation).contains(&state.incarnation) {
-                return refused(Refusal::Invalid, format!("campaign {}: its incarnation is invalid", name_of(backup)));
-            }
-            let existing = self.campaign(state.key);
-            if !keys.insert(state.key) || existing.is_some_and(|existing| self.backup_of(existing, form) != *backup) {
-                return refused(
-                    Refusal::AlreadyExists,
-                    format!("campaign {} occurs twice in the backup", name_of(backup)),
-                );
-            }
-            if existing.is_none() {
-                states.insert(state.key, (state, backup.campaign.as_ref().map(history_of).unwrap_or_default()));
-            }
+        self.next_incarnation = self.next_incarnation.max(begin.next_incarnation);
+        if let Some(lost) = begin.lost {
+            self.note_lost(backup_id, lost);
         }
-        let free = CAMPAIGNS_PER_SHARD_MAX.saturating_sub(self.len());
-        if states.len() > free || self.next_incarnation.checked_add(states.len() as u32).is_none() {
-            let detail =
-                format!("a shard holds at most {CAMPAIGNS_PER_SHARD_MAX} campaigns. Use a cluster with more shards");
-            return refused(Refusal::ShardFull, detail);
-        }
-        // The tails before an invalid one stay. That is harmless, because the restore cannot be completed.
-        for tail in &restore.tails {
-            if form == EntryForm::WithoutTokens || !self.restore_tail(tail) {
-                return refused(Refusal::Invalid, "the record of a campaign's late window is invalid");
-            }
-        }
-        let at_ms = self.time(restore.now_ms);
-        restore.final_ledgers.iter().for_each(|removed| self.restore_removed(removed, at_ms, restore));
-        self.restore_tracks(&restore.tracks);
-        let windows_ms = states.values().map(|(state, _)| state.longest_late_window_ms);
-        self.widen_lost(backup_id, windows_ms.max().unwrap_or(0));
-        for (mut state, history) in states.into_values() {
-            let key = state.key;
-            if form == EntryForm::WithoutTokens {
-                state.incarnation = self.next_incarnation;
-                self.next_incarnation += 1;
-            }
-            let incarnation = state.incarnation;
-            let numbers: Vec<u32> = state.open.keys().chain(state.closed.keys()).copied().collect();
-            let at = self.insert(state);
-            self.archive.put_all((key, incarnation), &history);
-            if let Some(history) = self.state(at).check_history(&history).expect(VALID) {
-                self.list_history(&history);
-            }
-            self.feed_totals(FeedEvent::Restored, &self.state(at).to_proto(), at_ms, restore.splits_owners);
-            for part in Part::ALL {
-                self.mark(at, part);
-            }
-            for number in numbers {
-                self.mark_allowance(at, number);
-            }
-            self.effects.events.push(Effect::Changed { key, incarnation });
+        self.restoration = Some(Restoration { backup_id: backup_id.to_vec(), keeps_tokens, ..Restoration::default() });
+        if keeps_tokens {
+            // The first tick normally lets a shard follow late reports, but the old cluster's reports can come before it.
+            self.silences.get_or_insert_default();
         }
         self.changes.meta = true;
         Reply::default()
     }
 
+    /// Adds a batch of a backup's entries. Campaigns that an earlier attempt has already added are left as they are.
+    fn restore_campaigns(
+        &mut self,
+        backup_id: &[u8],
+        form: EntryForm,
+        restore: &RestoreCampaigns,
+    ) -> Result<(), Refused> {
+        for removed in &restore.final_ledgers {
+            if !is_final_ledger(removed) || !self.has_older_incarnation(removed) {
+                return Err(Refused::new(Refusal::Invalid, "the final ledger of a deleted campaign is invalid"));
+            }
+        }
+        if !restore.tracks.iter().all(proto::Track::is_valid) {
+            return Err(Refused::new(Refusal::Invalid, "a track of the register is invalid"));
+        }
+        let campaigns = self.check_new_campaigns(&restore.campaigns, form)?;
+        // A refusal here leaves the earlier tails in the book. That is harmless, because the restore cannot be completed.
+        for tail in &restore.tails {
+            if form == EntryForm::WithoutTokens || !self.restore_tail(tail) {
+                return Err(Refused::new(Refusal::Invalid, "the record of a campaign's late window is invalid"));
+            }
+        }
+
+        let at_ms = self.time(restore.now_ms);
+        for removed in &restore.final_ledgers {
+            self.restore_removed(removed, at_ms, restore);
+        }
+        self.restore_tracks(&restore.tracks);
+        let late_windows_ms = campaigns.values().map(|campaign| campaign.state.longest_late_window_ms);
+        self.widen_lost(backup_id, late_windows_ms.max().unwrap_or(0));
+        for campaign in campaigns.into_values() {
+            self.restore_campaign(campaign, form, at_ms, restore.splits_owners);
+        }
+        self.changes.meta = true;
+        Ok(())
+    }
+
+    /// Whether a removed campaign is older than the campaign that has its name now, and than all future ones. Its history
+    /// is stored under its incarnation, which they must not share. An entry without a history always passes.
+    fn has_older_incarnation(&self, removed: &proto::Campaign) -> bool {
+        if removed.archive.is_empty() {
+            return true;
+        }
+        if !(1..self.next_incarnation).contains(&removed.incarnation) {
+            return false;
+        }
+        self.campaign(removed.key).is_none_or(|successor| removed.incarnation < successor.incarnation)
+    }
+
+    /// Checks a batch of campaigns, and returns by key those that the book does not have yet.
+    fn check_new_campaigns(
+        &self,
+        backups: &[CampaignBackup],
+        form: EntryForm,
+    ) -> Result<BTreeMap<u64, Checked>, Refused> {
+        let mut new = BTreeMap::new();
+        let mut keys = BTreeSet::new();
+        for backup in backups {
+            let name = name_of(backup);
+            let invalid = |why: &str| Refused::new(Refusal::Invalid, format!("campaign {name}: {why}"));
+            let state = CampaignState::from_backup(backup, form).map_err(|why| invalid(&why))?;
+            if form == EntryForm::WithTokens && !(1..self.next_incarnation).contains(&state.incarnation) {
+                return Err(invalid("its incarnation is invalid"));
+            }
+            let is_twice_in_batch = !keys.insert(state.key);
+            // A repeated batch brings the same entry again, so only a different one is a conflict.
+            let existing = self.campaign(state.key);
+            if is_twice_in_batch || existing.is_some_and(|existing| self.backup_of(existing, form) != *backup) {
+                return Err(Refused::new(
+                    Refusal::AlreadyExists,
+                    format!("campaign {name} occurs twice in the backup"),
+                ));
+            }
+            if existing.is_none() {
+                let history = history_of(backup.campaign.as_ref().expect(VALID));
+                new.insert(state.key, Checked { state, history });
+            }
+        }
+        let room = CAMPAIGNS_PER_SHARD_MAX.saturating_sub(self.len());
+        if new.len() > room || self.next_incarnation.checked_add(new.len() as u32).is_none() {
+            let detail =
+                format!("a shard holds at most {CAMPAIGNS_PER_SHARD_MAX} campaigns. Use a cluster with more shards");
+            return Err(Refused::new(Refusal::ShardFull, detail));
+        }
+        Ok(new)
+    }
+
+    /// Adds a campaign with its history, and announces its totals in the feed.
+    fn restore_campaign(&mut self, campaign: Checked, form: EntryForm, at_ms: u64, splits_owners: bool) {
+        let Checked { mut state, history } = campaign;
+        if form == EntryForm::WithoutTokens {
+            state.incarnation = self.next_incarnation;
+            self.next_incarnation += 1;
+        }
+        let key = state.key;
+        let incarnation = state.incarnation;
+        let numbers: Vec<u32> = state.open.keys().chain(state.closed.keys()).copied().collect();
+        let at = self.insert(state);
+        self.archive.put_all((key, incarnation), &history);
+        if let Some(history) = self.state(at).check_history(&history).expect(VALID) {
+            self.list_history(&history);
+        }
+        self.feed_totals(FeedEvent::Restored, &self.state(at).to_proto(), at_ms, splits_owners);
+        // None of the campaign's records is on this cluster's disks yet.
+        for part in Part::ALL {
+            self.mark(at, part);
+        }
+        for number in numbers {
+            self.mark_allowance(at, number);
+        }
+        self.effects.events.push(Effect::Changed { key, incarnation });
+    }
+
+    /// Adds a record of a restored campaign's tail. Returns false if the record is invalid or its campaign is missing.
     fn restore_tail(&mut self, tail: &TailBackup) -> bool {
         let Some(at) = self.position(tail.campaign, tail.incarnation) else { return false };
         let next_allowance = self.state(at).next_allowance;
         mutant!(RestoreForgetsLateWindows) || self.tails.restore(tail, next_allowance, &mut self.archive)
     }
 
+    /// Adds an entry of the journal, or the final ledger and the history of a removed campaign.
     fn restore_removed(&mut self, removed: &proto::Campaign, at_ms: u64, restore: &RestoreCampaigns) {
         if let Some(entry) = &removed.journal {
             return self.restore_journal_entry(removed.key, entry, at_ms, restore.feeds_accounts);
@@ -406,6 +473,7 @@ impl Book {
         }
         let id = (removed.key, removed.incarnation);
         let history = history_of(removed);
+        // An earlier attempt may have added the history, whose totals must enter the feed only once.
         if !history.is_empty() && self.archive.records(id).is_empty() {
             let read = removed_history(id, &history).expect(VALID);
             let forgotten = self.removed.add(&read.campaign, &mut self.archive);
@@ -416,6 +484,7 @@ impl Book {
         }
     }
 
+    /// Ends the restore if the shard has all its campaigns. The book then accepts other commands again.
     fn finish_restore(&mut self, begun: Restoration, finish: &RestoreFinish) -> Reply {
         if finish.campaigns != self.len() as u64 {
             return refused(
@@ -438,11 +507,17 @@ pub fn is_final_ledger(removed: &proto::Campaign) -> bool {
     if let Some(entry) = &removed.journal {
         return entry.is_valid(removed.key);
     }
-    let history = || removed_history((removed.key, removed.incarnation), &Records::from_backup(removed)?);
-    match (removed.spec.is_some(), removed.archive.is_empty()) {
-        (has_ledger, false) => (!has_ledger || removed.is_valid()) && history().is_ok(),
-        (_, true) => removed.is_valid() && removed.periods.is_empty(),
+    let has_history = !removed.archive.is_empty();
+    if !has_history {
+        return removed.is_valid() && removed.periods.is_empty();
     }
+    // A history can outlast its campaign's final ledger, and the entry then has no settings.
+    let has_ledger = removed.spec.is_some();
+    if has_ledger && !removed.is_valid() {
+        return false;
+    }
+    let Ok(history) = Records::from_backup(removed) else { return false };
+    removed_history((removed.key, removed.incarnation), &history).is_ok()
 }
 
 /// The history in an entry that has been checked.
@@ -457,12 +532,11 @@ fn name_of(backup: &CampaignBackup) -> &str {
 
 /// Returns the reply to a command that must wait until a restore is finished.
 pub(super) fn refuse_while_restoring(kind: &Kind) -> Reply {
-    let grants = match kind {
-        Kind::Tick(tick) => &tick.grants[..],
-        _ => &[],
-    };
-    let not_eligible = GrantReply { status: GrantStatus::NotEligible as i32, allowance: None };
-    let grants = grants.iter().map(|_| not_eligible.clone()).collect();
+    // The proposer of a tick expects one answer for each of its grants.
+    let mut grants = Vec::new();
+    if let Kind::Tick(tick) = kind {
+        grants = vec![GrantReply { status: GrantStatus::NotEligible as i32, allowance: None }; tick.grants.len()];
+    }
     Reply {
         grants,
         ..refused(Refusal::Restoring, "the cluster is being restored from a backup: wait until it is done")

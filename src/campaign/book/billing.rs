@@ -5,7 +5,7 @@
 //! 3. `record` enters that change in the token, the ledger, the history, the lift and the feed.
 //!
 //! `facts` first splits an outcome into what it states, `measure` counts its placement and its stream for lift, and
-//! `audience` counts its listener. This is a hot path, so memory is seldom allocated.
+//! `audience` counts its listener. Every outcome runs this code, so it avoids allocations.
 
 mod audience;
 mod change;
@@ -16,15 +16,15 @@ mod measure;
 mod preload;
 mod record;
 
-use std::{cmp, collections::BTreeMap};
+use std::collections::BTreeMap;
 
-use self::facts::{Fact, facts};
+use self::facts::{Fact, Facts};
 use crate::{
     book::{Book, cap_plays::Recording, limits::OUTCOMES_PER_COMMAND_MAX, refusals::refused},
     proto::{Kind, Outcome, OutcomeStatus, Refusal, Reply, Reverse, Settle},
 };
 
-/// The rules that a command sets for all its outcomes.
+/// The rules that a command sets for all its outcomes. Older commands lack some of them, and must keep their meaning.
 struct Rules<'a> {
     /// The time of the command.
     now_ms: u64,
@@ -49,13 +49,14 @@ struct Rules<'a> {
 }
 
 impl Outcome {
-    /// Whether it comes from a placement id, which does not name the listener.
+    /// Whether the outcome was reported with a placement id instead of a token. An id does not name the listener.
     pub fn lacks_listener(&self) -> bool {
         self.seal != 0 && self.listener == 0
     }
 }
 
 impl Book {
+    /// Applies outcomes in order. The reply has one status for each outcome, and one amount for each that was billed.
     pub(super) fn settle(&mut self, settle: &Settle) -> Reply {
         if settle.outcomes.len() > OUTCOMES_PER_COMMAND_MAX {
             return refused(Refusal::Invalid, "too many outcomes in one command");
@@ -75,11 +76,12 @@ impl Book {
         reply
     }
 
-    /// The status of each token is REVERSED, DUPLICATE if it was reversed before, or RELEASED if it had not billed.
+    /// Credits plays that must not be paid for. The status of each token is REVERSED, DUPLICATE if it was reversed before,
+    /// or RELEASED if it had not billed.
     pub(super) fn reverse(&mut self, reverse: &Reverse) -> Reply {
-        let Some(tokens) = reverse.tokens.as_ref().filter(|tokens| tokens.outcomes.len() <= OUTCOMES_PER_COMMAND_MAX)
-        else {
-            return refused(Refusal::Invalid, "the tokens are missing, or there are too many");
+        let tokens = match &reverse.tokens {
+            Some(tokens) if tokens.outcomes.len() <= OUTCOMES_PER_COMMAND_MAX => tokens,
+            _ => return refused(Refusal::Invalid, "the tokens are missing, or there are too many"),
         };
         let rules = self.rules(tokens, Some(reverse));
         let mut reply = Reply::default();
@@ -95,48 +97,40 @@ impl Book {
     }
 
     fn rules<'a>(&self, settle: &'a Settle, reversal: Option<&'a Reverse>) -> Rules<'a> {
-        let Settle { one_play, overflows, pages_plays, archives, by_period, now_ms, ref surfaces, .. } = *settle;
         Rules {
-            now_ms: self.time(now_ms),
-            one_play,
-            counts_listeners: now_ms > 0,
-            recording: Recording { overflows, pages_plays },
-            archives,
-            by_period: by_period && archives,
+            now_ms: self.time(settle.now_ms),
+            one_play: settle.one_play,
+            // The oldest commands have no time, and a play without a time cannot count for a cap or a track.
+            counts_listeners: settle.now_ms > 0,
+            recording: Recording { overflows: settle.overflows, pages_plays: settle.pages_plays },
+            archives: settle.archives,
+            by_period: settle.by_period && settle.archives,
             by_surface: settle.by_surface,
             follows_late_reports: self.silences.is_some(),
-            surfaces,
+            surfaces: &settle.surfaces,
             reversal,
         }
     }
 
-    /// Applies each fact of an outcome, and returns the status that matters most.
+    /// Applies each fact of an outcome, and returns the status with the highest [`precedence`].
     fn settle_outcome(&mut self, outcome: &Outcome, rules: &Rules<'_>, amounts: &mut Vec<u64>) -> OutcomeStatus {
-        let (first, further) = facts(outcome);
+        let facts = Facts::of(outcome);
         if outcome.measured {
             let is_new = self.count_placement(outcome, rules);
+            // A claim says only that the token was issued, so it has no facts about the play.
             if outcome.kind() == Kind::Claimed {
                 return if is_new { OutcomeStatus::Recorded } else { OutcomeStatus::Duplicate };
             }
-            if outcome.measures_late && (first == Fact::Stream || further.contains(&Some(Fact::Stream))) {
+            if outcome.measures_late && facts.has_stream() {
                 self.count_stream(outcome, rules.now_ms);
             }
         }
-        let rank = |status: &OutcomeStatus| match status {
-            OutcomeStatus::Billed | OutcomeStatus::BilledLate | OutcomeStatus::Unfunded => 5,
-            OutcomeStatus::RefusedClosed => 4,
-            // A hold-out's token is always released, so that status would say nothing. Its other facts decide the
-            // status.
-            OutcomeStatus::Released if outcome.hold_out => 0,
-            OutcomeStatus::Released => 3,
-            OutcomeStatus::Duplicate => 1,
-            // After its allowance is forgotten, the book remembers only whether a token has billed.
-            OutcomeStatus::ClosedUnknown => 0,
-            _ => 2,
-        };
-        let mut status = self.apply_fact(outcome, first, rules, amounts);
-        for fact in further.into_iter().flatten() {
-            status = cmp::max_by_key(status, self.apply_fact(outcome, fact, rules, amounts), rank);
+        let mut status = self.apply_fact(outcome, facts.event, rules, amounts);
+        for fact in facts.implied() {
+            let next = self.apply_fact(outcome, fact, rules, amounts);
+            if precedence(next, outcome) >= precedence(status, outcome) {
+                status = next;
+            }
         }
         status
     }
@@ -150,6 +144,7 @@ impl Book {
         amounts: &mut Vec<u64>,
     ) -> OutcomeStatus {
         let found = self.find(outcome);
+        // The frequency cap must learn that a track was not played, even if it is too late to free the token's money.
         if fact == Fact::NotUsed && find::is_silent_after_closing(&found) {
             self.release_for_cap(outcome);
         }
@@ -159,7 +154,10 @@ impl Book {
         };
         let decision = decide::decide(&token, outcome, fact, rules, || self.can_fund(&token, outcome.number));
         if rules.by_period {
-            let status = decision.as_ref().map_or_else(|unchanged| *unchanged, |change| change.status);
+            let status = match &decision {
+                Ok(change) => change.status,
+                Err(unchanged) => *unchanged,
+            };
             self.count_listener(&token, outcome, fact, status, rules.now_ms);
         }
         match decision {
@@ -169,5 +167,20 @@ impl Book {
             }
             Err(unchanged) => unchanged,
         }
+    }
+}
+
+/// Ranks the statuses of an outcome's facts. The caller gets only one of them, so a status about money comes first.
+fn precedence(status: OutcomeStatus, outcome: &Outcome) -> u8 {
+    match status {
+        OutcomeStatus::Billed | OutcomeStatus::BilledLate | OutcomeStatus::Unfunded => 5,
+        OutcomeStatus::RefusedClosed => 4,
+        // A hold-out's token is always released, so that status would tell the caller nothing.
+        OutcomeStatus::Released if outcome.hold_out => 0,
+        OutcomeStatus::Released => 3,
+        OutcomeStatus::Duplicate => 1,
+        // The book has forgotten this fact, but it may still know whether the token has billed.
+        OutcomeStatus::ClosedUnknown => 0,
+        _ => 2,
     }
 }

@@ -78,12 +78,14 @@ impl Book {
         }
     }
 
-    /// Does the same at the end of a restore that keeps tokens. Such a restore has a new feed, and has noted its lost time.
+    /// Applies both rules at the end of a restore that keeps tokens. Unlike a recovery, a restore starts a new feed, and its
+    /// first step has already noted the lost time.
     pub(super) fn continue_after_restore(&mut self, now_ms: u64) {
         self.skip_lost_numbers(Loss::KEPT_OPEN_LEVEL);
         self.keep_allowances_open(now_ms);
     }
 
+    /// Skips the incarnations and the allowance numbers that the lost commands may have used.
     fn skip_lost_numbers(&mut self, feature_level: u32) {
         if mutant!(LostNumbersReused) {
             return;
@@ -93,7 +95,8 @@ impl Book {
         for at in self.positions() {
             let state = self.state_mut(at);
             if feature_level >= Loss::JOURNAL_LEVEL && state.next_allowance == 1 {
-                // Without a record, the skipped numbers would look like allowances from before level 5.
+                // The campaign has no allowance yet, and so no recorded terms. Without this entry, the skipped numbers would
+                // look like allowances from before level 5, which recorded none.
                 let owner = state.spec.owner.clone();
                 state.token_terms.push(TokenTerms { from_allowance: 1, owner, ..TokenTerms::default() });
             }
@@ -110,6 +113,7 @@ impl Book {
         }
     }
 
+    /// Postpones the closing of each campaign's newest allowances, so that their plays can be reported again.
     fn keep_allowances_open(&mut self, now_ms: u64) {
         let until_ms = (self.time(now_ms) + KEPT_OPEN_MS).min(TIME_MAX_MS);
         for at in self.positions() {
@@ -118,7 +122,7 @@ impl Book {
             }
             let state = self.state(at);
             let key = state.key;
-            // Money that an earlier release has frozen stays as it is.
+            // A frozen allowance only holds money back after an earlier recovery or restore, so it awaits no reports.
             let live = state.open.values().rev().filter(|allowance| !allowance.is_frozen());
             let numbers: Vec<u32> = live.take(KEPT_OPEN_MAX).map(|allowance| allowance.number).collect();
             for number in numbers {
@@ -133,6 +137,7 @@ impl Book {
         }
     }
 
+    /// The positions of all campaigns, in the order of their names.
     fn positions(&self) -> Vec<u32> {
         self.by_name.values().copied().collect()
     }

@@ -3,7 +3,7 @@
 //! Campaigns are decoded, checked and packed a few at a time. Unpacked, all campaigns of a shard would need several
 //! times as much memory, and the allocator would not return it.
 
-use std::{collections::BTreeMap, iter, mem, sync::Arc};
+use std::{collections::BTreeMap, mem, sync::Arc};
 
 use andante_machine::Record;
 use prost::Message;
@@ -65,11 +65,14 @@ impl Book {
             return Ok(Self::new());
         }
         let mut reader = Reader::default();
-        records.try_for_each(|record| reader.read(record)).and_then(|()| reader.finish(each)).map_err(RestoreError)
+        for record in records {
+            reader.read(record).map_err(RestoreError)?;
+        }
+        reader.finish(each).map_err(RestoreError)
     }
 }
 
-/// Records read so far.
+/// Collects the records of a book by kind.
 #[derive(Default)]
 struct Reader {
     meta: Option<ShardMeta>,
@@ -81,6 +84,7 @@ struct Reader {
 }
 
 impl Reader {
+    /// Takes the next record. A campaign's records stay encoded until all of them are there.
     fn read(&mut self, record: Record) -> Result<(), String> {
         if let [SETTINGS | LEDGER | CONTROL | ALLOWANCE | CAP_PLAYS, id @ ..] = &record.key[..] {
             let campaign = id.first_chunk().ok_or_else(|| record_error(&record, WRONG_LENGTH))?;
@@ -90,6 +94,7 @@ impl Reader {
         self.read_other(&record).map_err(|reason| record_error(&record, &reason))
     }
 
+    /// Decodes a record that is not part of an existing campaign.
     fn read_other(&mut self, record: &Record) -> Result<(), String> {
         let (kind, id) = record.key.split_first().ok_or("it has no key")?;
         match *kind {
@@ -122,53 +127,18 @@ impl Reader {
         Ok(())
     }
 
-    fn finish(mut self, each: &mut dyn FnMut(&CampaignState)) -> Result<Book, String> {
+    /// Builds the book and its indexes, and checks its invariants.
+    fn finish(self, each: &mut dyn FnMut(&CampaignState)) -> Result<Book, String> {
         let meta = self.meta.ok_or("the meta record is missing")?;
-        if meta.format != FORMAT {
-            return Err(format!("format {} is unknown", meta.format));
-        }
-        let ShardMeta { shard_time_ms, next_incarnation, restoration, feed, late, .. } = meta;
-        let archive = Archive::load(self.archived);
-        let late = late.unwrap_or_default();
-        let feed = Feed::load(feed.unwrap_or_default(), &archive)?;
-        let tails = Tails::load(&archive)?;
-        let mut book = Book { shard_time_ms, next_incarnation, restoration, archive, feed, late, tails, ..Book::new() };
-        book.fence = meta.fence;
-        book.opt_in_fences = meta.opt_in_fences;
-        book.keeps_labels = meta.keeps_labels;
-        book.silences = meta.silences;
-        book.register = Register::load(meta.rights_stamp, &book.archive)?;
-        book.account_stamps = accounts::load(&book.archive)?;
-        book.journal_index = journal::index(&book.archive);
-        book.former_tracks = former_tracks::load(&book.archive)?;
+        let mut book = book_without_campaigns(meta, Archive::load(self.archived))?;
         for deleted in self.deletions.into_values() {
             book.deletions.load(deleted);
         }
         for campaign in self.final_ledgers {
             book.final_ledgers.load(campaign);
         }
-        // The sort is stable, so the records of a campaign keep their order.
-        self.of_campaigns.sort_by_key(|(key, _)| *key);
-        let campaigns = self.of_campaigns.chunk_by(|(one, _), (other, _)| one == other).count();
-        book.slots.reserve_exact(campaigns);
-        book.by_key.reserve(campaigns);
-        let mut records = self.of_campaigns.into_iter().peekable();
-        while let Some((key, _)) = records.peek() {
-            let key = *key;
-            let own = iter::from_fn(|| records.next_if(|(next, _)| *next == key)).map(|(_, record)| record);
-            let at = book.insert(campaign(key, own)?);
-            if let Some(history) = book.check_campaign(book.state(at))? {
-                book.list_history(&history);
-            }
-            each(book.state(at));
-            if book.len().is_multiple_of(PACKED_AT_ONCE) {
-                book.pack();
-            }
-        }
-        book.pack();
-        // A B-tree that is built at once has full nodes and needs less memory.
-        book.by_name = mem::take(&mut book.by_name).into_iter().collect();
-        book.purges = mem::take(&mut book.purges).into_iter().collect();
+        load_campaigns(&mut book, self.of_campaigns, each)?;
+        // The meta record was just read, so it need not be saved again.
         book.changes.meta = false;
         for id in book.removed_campaigns() {
             let history = book.check_removed(id)?;
@@ -183,14 +153,65 @@ impl Reader {
     }
 }
 
-/// Builds a campaign from its records.
-fn campaign(key: u64, records: impl Iterator<Item = Record>) -> Result<CampaignState, String> {
-    let mut parts = Parts::default();
-    for record in records {
-        parts.read(&record).map_err(|reason| record_error(&record, &reason))?;
+/// Builds the parts of a book that come from its meta record and its archive.
+fn book_without_campaigns(meta: ShardMeta, archive: Archive) -> Result<Book, String> {
+    if meta.format != FORMAT {
+        return Err(format!("format {} is unknown", meta.format));
     }
-    let state = parts.state.filter(|_| parts.settings.is_none());
-    state.ok_or_else(|| format!("campaign {key:016x} has settings but no ledger"))
+    Ok(Book {
+        shard_time_ms: meta.shard_time_ms,
+        next_incarnation: meta.next_incarnation,
+        fence: meta.fence,
+        opt_in_fences: meta.opt_in_fences,
+        keeps_labels: meta.keeps_labels,
+        restoration: meta.restoration,
+        late: meta.late.unwrap_or_default(),
+        silences: meta.silences,
+        feed: Feed::load(meta.feed.unwrap_or_default(), &archive)?,
+        tails: Tails::load(&archive)?,
+        register: Register::load(meta.rights_stamp, &archive)?,
+        account_stamps: accounts::load(&archive)?,
+        journal_index: journal::index(&archive),
+        former_tracks: former_tracks::load(&archive)?,
+        archive,
+        ..Book::new()
+    })
+}
+
+/// Decodes, checks and packs all campaigns. Each record comes with the key of its campaign.
+fn load_campaigns(
+    book: &mut Book,
+    mut records: Vec<(u64, Record)>,
+    each: &mut dyn FnMut(&CampaignState),
+) -> Result<(), String> {
+    // The sort is stable, so a campaign's settings still come before its ledger, and the ledger before its other records.
+    records.sort_by_key(|(key, _)| *key);
+    let campaigns = records.chunk_by(|(one, _), (other, _)| one == other).count();
+    book.slots.reserve_exact(campaigns);
+    book.by_key.reserve(campaigns);
+    let mut records = records.into_iter().peekable();
+    while let Some(&(key, _)) = records.peek() {
+        let mut parts = Parts::default();
+        while let Some((_, record)) = records.next_if(|(next_key, _)| *next_key == key) {
+            parts.read(&record).map_err(|reason| record_error(&record, &reason))?;
+        }
+        let Parts { settings: None, state: Some(state) } = parts else {
+            return Err(format!("campaign {key:016x} has settings but no ledger"));
+        };
+        let at = book.insert(state);
+        if let Some(history) = book.check_campaign(book.state(at))? {
+            book.list_history(&history);
+        }
+        each(book.state(at));
+        if book.len().is_multiple_of(PACKED_AT_ONCE) {
+            book.pack();
+        }
+    }
+    book.pack();
+    // A B-tree that is built at once has full nodes and needs less memory.
+    book.by_name = mem::take(&mut book.by_name).into_iter().collect();
+    book.purges = mem::take(&mut book.purges).into_iter().collect();
+    Ok(())
 }
 
 /// What was read of one campaign.
@@ -218,6 +239,7 @@ impl Parts {
                 self.state = Some(campaign_state(campaign_id(id)?, spec, decode(&record.value)?)?);
             }
             CONTROL => {
+                // The id is not needed here, but it must have the right length.
                 campaign_id(id)?;
                 self.state()?.control = Some(Arc::new(decode(&record.value)?));
             }
@@ -230,6 +252,7 @@ impl Parts {
                 let allowances = if allowance.is_open() { &mut state.open } else { &mut state.closed };
                 allowances.insert(allowance.number, Arc::new(allowance));
             }
+            // The only other records of a campaign are the pages of its plays for the frequency cap.
             _ => cap_plays::load(&mut self.state()?.cap_plays, cap_play_page(id)?, decode(&record.value)?)?,
         }
         Ok(())
@@ -240,6 +263,7 @@ impl Parts {
     }
 }
 
+/// Builds a campaign from its settings and its ledger record. The caller adds its pacing state, allowances and plays.
 pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campaign) -> Result<CampaignState, String> {
     check_safe(&spec).map_err(|field| format!("its {field} is invalid"))?;
     if record.key != key {
@@ -252,7 +276,9 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
         return Err("its longest late window is out of range".into());
     }
     // Decoding leaves spare capacity, which would stay allocated for as long as the campaign delivers.
-    [&mut spec.tracks, &mut spec.surfaces, &mut spec.markets].into_iter().for_each(Vec::shrink_to_fit);
+    spec.tracks.shrink_to_fit();
+    spec.surfaces.shrink_to_fit();
+    spec.markets.shrink_to_fit();
     record.requests.shrink_to_fit();
     record.tracks.shrink_to_fit();
     record.token_terms.shrink_to_fit();
@@ -303,11 +329,11 @@ pub(super) fn campaign_state(key: u64, mut spec: Spec, mut record: proto::Campai
 /// Decodes the record of an allowance, of an existing or a deleted campaign.
 fn allowance_of(record: &Record) -> Result<(CampaignId, Allowance), String> {
     let allowance: proto::Allowance = decode(&record.value)?;
-    let of = (allowance.campaign, allowance.incarnation);
-    if record.key != allowance_record_key(record.key[0], of, allowance.number) {
+    let campaign = (allowance.campaign, allowance.incarnation);
+    if record.key != allowance_record_key(record.key[0], campaign, allowance.number) {
         return Err("key and value don't match".into());
     }
-    Ok((of, Allowance::from_proto(allowance)?))
+    Ok((campaign, Allowance::from_proto(allowance)?))
 }
 
 fn record_error(record: &Record, reason: &str) -> String {
@@ -315,9 +341,11 @@ fn record_error(record: &Record, reason: &str) -> String {
     format!("record {key}: {reason}")
 }
 
+/// Reads the page number that follows the campaign in a record's key.
 fn cap_play_page(id: &[u8]) -> Result<u16, String> {
     let (campaign, page) = id.split_last_chunk::<2>().ok_or(WRONG_LENGTH)?;
-    campaign_id(campaign).map(|_| u16::from_be_bytes(*page))
+    campaign_id(campaign)?;
+    Ok(u16::from_be_bytes(*page))
 }
 
 fn campaign_id(id: &[u8]) -> Result<u64, String> {

@@ -1,7 +1,7 @@
 //! Counts the listeners who streamed or saved a promoted track.
 //!
-//! Counting a listener again changes nothing, so this needs no mark on the token. It therefore also takes what a tail
-//! cannot record, such as a late save, and a flag for a new listener that comes with a repeated report.
+//! Counting a listener twice changes nothing, so the token needs no mark for it. A listener therefore also counts for a
+//! duplicate report, and for a late save that the campaign's tail cannot store.
 
 use super::{
     facts::Fact,
@@ -20,15 +20,20 @@ impl Book {
     /// Counts the listener of a fact that gets this status. The caller must not have recorded the fact yet.
     #[inline]
     pub(super) fn count_listener(&mut self, token: &Token, outcome: &Outcome, fact: Fact, status: Status, now_ms: u64) {
-        if let Some((at, deed)) = token.at.zip(deed(token, outcome, fact, status)) {
-            let owner = self.other_owner(at, token, outcome.number, false);
-            self.record_listener(at, owner.as_deref(), token.day, Listener::new(outcome.listener, deed), now_ms);
-        }
+        let Some(at) = token.at else { return };
+        let Some(deed) = deed(token, outcome, fact, status) else { return };
+        let is_credit = false;
+        let owner = self.other_owner(at, token, outcome.number, is_credit);
+        self.record_listener(at, owner.as_deref(), token.day, Listener::new(outcome.listener, deed), now_ms);
     }
 }
 
+/// What the listener did with the promoted track. Returns `None` if the fact does not count for the audience.
 #[inline]
 fn deed(token: &Token, outcome: &Outcome, fact: Fact, status: Status) -> Option<Deed> {
+    if outcome.hold_out {
+        return None;
+    }
     let deed = match fact {
         Fact::Stream if outcome.stream_ms < token.min_stream_ms => return None,
         Fact::Stream if outcome.new_listener => Deed::StreamedAsNew,
@@ -38,11 +43,11 @@ fn deed(token: &Token, outcome: &Outcome, fact: Fact, status: Status) -> Option<
     };
     let counts = match status {
         Status::Billed | Status::BilledLate | Status::Unfunded | Status::Recorded | Status::Duplicate => true,
-        // A void token may have been skipped and then saved, but no stream of it counts.
+        // A token that will never bill has no stream, but its listener may have skipped the track and then saved it.
         Status::ClosedUnknown => {
             matches!(token.place, Place::Tail(_)) && (deed == Deed::Saved || token.fate != Fate::Void)
         }
         _ => false,
     };
-    (counts && !outcome.hold_out).then_some(deed)
+    if counts { Some(deed) } else { None }
 }

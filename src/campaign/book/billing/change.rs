@@ -17,18 +17,20 @@ pub(super) struct Change {
     pub(super) mark: Option<Mark>,
     pub(super) money: Money,
     /// The counters of the campaign that rise by one.
-    pub(super) added: [Option<Counter>; 3],
-    /// Those that fall by one.
-    pub(super) taken_back: [Option<Counter>; 3],
-    /// Whether it is a late outcome or a reversal, which may concern an old hour of the history.
+    pub(super) added: CounterList,
+    /// The counters of the campaign that fall by one.
+    pub(super) taken_back: CounterList,
+    /// Whether the fact is a late outcome or a reversal, which may concern an old hour of the history.
     pub(super) is_late: bool,
-    /// What it says about the track.
+    /// How the recent plays of the track change.
     pub(super) play: Option<plays::Change>,
-    /// The counts for lift that it raises.
-    pub(super) lift: [Option<Count>; 2],
-    /// Whether the shard learns from it how many plays come late.
+    /// The count of streams for lift that rises by one.
+    pub(super) lift_stream: Option<Count>,
+    /// Whether the token's price counts as money that was spent on the lift.
+    pub(super) lift_money: bool,
+    /// Whether the play is a sample for the shard's estimate of how many plays come late.
     pub(super) teaches_lateness: bool,
-    /// The event and the kind of its row in the feed.
+    /// The event and the kind of outcome in the new row of the feed.
     pub(super) row: Option<(FeedEvent, Option<Note>)>,
     pub(super) cap: Option<CapCount>,
 }
@@ -40,7 +42,7 @@ pub(super) enum Mark {
     Released,
     Finished,
     Note(Note),
-    /// A tail can store only this and a note.
+    /// The new fate of a token whose money is no longer reserved.
     Fate(Fate),
 }
 
@@ -54,7 +56,7 @@ pub(super) enum Money {
     BillFree,
     /// Its reserved money becomes free.
     Release,
-    /// It is credited. A credit stands beside the ledger, so settled money never decreases and the budget does not grow.
+    /// It is credited. Credits are counted outside the ledger, so settled money never decreases and none becomes free.
     Credit,
 }
 
@@ -73,6 +75,23 @@ pub(super) enum Counter {
     HeldOutStreams,
     #[cfg(andante_mutants)]
     Granted,
+}
+
+/// Up to three counters. No fact raises or lowers more, and an array needs no allocation.
+#[derive(Clone, Copy, Default)]
+pub(super) struct CounterList([Option<Counter>; 3]);
+
+impl CounterList {
+    #[inline]
+    pub(super) fn push(&mut self, counter: Counter) {
+        let free = self.0.iter_mut().find(|slot| slot.is_none());
+        *free.expect("a fact changes at most three counters") = Some(counter);
+    }
+
+    #[inline]
+    fn iter(self) -> impl Iterator<Item = Counter> {
+        self.0.into_iter().flatten()
+    }
 }
 
 /// What the frequency cap learns about the token.
@@ -110,44 +129,48 @@ impl Change {
             status,
             mark: None,
             money: Money::Stays,
-            added: [None; 3],
-            taken_back: [None; 3],
+            added: CounterList::default(),
+            taken_back: CounterList::default(),
             is_late: false,
             play: None,
-            lift: [None; 2],
+            lift_stream: None,
+            lift_money: false,
             teaches_lateness: false,
             row: None,
             cap: None,
         }
     }
 
-    /// Raises the counters that it adds to.
+    /// Raises the counters in `added`, and the credited money.
     #[inline]
     pub(super) fn count(&self, token: &Token, counters: &mut Counters) {
-        self.added.iter().flatten().for_each(|counter| *counter.of(counters) += 1);
-        counters.credited_micros += if self.money == Money::Credit { token.price_micros } else { 0 };
+        for counter in self.added.iter() {
+            *counter.of(counters) += 1;
+        }
+        if self.money == Money::Credit {
+            counters.credited_micros += token.price_micros;
+        }
     }
 
-    /// What it adds to the history.
+    /// The amounts that the change adds to the campaign's history.
     #[inline]
     pub(super) fn tally(&self, token: &Token) -> Tally {
         let mut counters = Counters::default();
         self.count(token, &mut counters);
-        // A tally reads the counters as signed numbers.
+        // A tally reads the counters as signed numbers, so a counter that wraps below 0 becomes -1.
         self.take_back(&mut counters, u64::wrapping_sub);
         Tally::of(self.billed_micros(token), &counters)
     }
 
-    /// Applies `step` with 1 to each counter that it takes back.
+    /// Sets each counter in `taken_back` to `step(count, 1)`. A campaign subtracts the 1, and a list of changes adds it.
     #[inline]
     pub(super) fn take_back(&self, counters: &mut Counters, step: impl Fn(u64, u64) -> u64) {
-        for counter in self.taken_back.iter().flatten() {
+        for counter in self.taken_back.iter() {
             let count = counter.of(counters);
             *count = step(*count, 1);
         }
     }
 
-    /// The money that it bills.
     pub(super) fn billed_micros(&self, token: &Token) -> u64 {
         if matches!(self.money, Money::BillReserved | Money::BillFree) { token.price_micros } else { 0 }
     }

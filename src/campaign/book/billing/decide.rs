@@ -17,7 +17,7 @@ use crate::{
     proto::{FeedEvent, Kind, Outcome, OutcomeStatus as Status},
 };
 
-/// A change with its status. If the fact changes nothing, the error has only the status.
+/// The change that a fact causes. `Err` is no failure. It has the status of a fact that changes nothing.
 type Decision = Result<Change, Status>;
 
 /// What a fact asks for, under the terms of its token.
@@ -49,7 +49,8 @@ pub(super) fn without_token(missing: Missing, fact: Fact) -> Status {
     }
 }
 
-/// `can_fund` says whether free money pays for the token. It is called only for a late billing.
+/// Decides what a fact changes. `can_fund` says whether the campaign has enough free money for the token. It can be slow,
+/// so it is called only for a late billing.
 #[inline]
 pub(super) fn decide(
     token: &Token,
@@ -58,7 +59,7 @@ pub(super) fn decide(
     rules: &Rules<'_>,
     can_fund: impl FnOnce() -> bool,
 ) -> Decision {
-    // A reversal may overtake the play's report. It then only ends the play.
+    // If a reversal arrives before the play's report, the money is still reserved. The reversal then frees it below.
     let is_reserved = token.fate == Fate::Unused && matches!(token.place, Place::Open(_));
     if fact == Fact::Reversed && !is_reserved {
         return reversal(token);
@@ -70,12 +71,11 @@ pub(super) fn decide(
         // A hold-out has no money, and its outcomes say nothing about the promotion.
         Place::Tail(_) if outcome.hold_out => return Err(Status::ClosedUnknown),
         Place::Tail(_) => {
-            return match action {
-                Action::Note(note) if rules.follows_late_reports && Note::REMEMBERED.contains(&note) => {
-                    late_note(token, outcome, action, rules)
-                }
-                _ => late(token, outcome, action, rules, can_fund),
-            };
+            let is_remembered = matches!(action, Action::Note(note) if Note::REMEMBERED.contains(&note));
+            if is_remembered && rules.follows_late_reports {
+                return late_note(token, outcome, action, rules);
+            }
+            return late(token, outcome, action, rules, can_fund);
         }
     };
     let was_stream = rules.one_play && is_stream(marks, token.billable);
@@ -90,21 +90,25 @@ pub(super) fn decide(
     }
     #[cfg(andante_mutants)]
     if matches!(action, Action::Bill(_)) && bills_again(token, marks) && can_fund() {
-        // It uses free money, so that the totals still add up.
-        let added = [Some(Counter::Granted), Some(Counter::Billed), None];
-        return Ok(Change { money: Money::BillFree, added, ..Change::new(Status::Billed) });
+        // The seeded bug bills from free money, so that the totals still add up.
+        let mut change = Change { money: Money::BillFree, ..Change::new(Status::Billed) };
+        change.added.push(Counter::Granted);
+        change.added.push(Counter::Billed);
+        return Ok(change);
     }
     match unchanged {
         None => Ok(punctual(token, marks, outcome, action, rules)),
         Some(Status::RefusedClosed) => {
-            let added = [Some(Counter::RefusedClosed), None, None];
-            Ok(Change { added, ..Change::new(Status::RefusedClosed) })
+            // The token stays as it is, but the campaign counts the refusal.
+            let mut change = Change::new(Status::RefusedClosed);
+            change.added.push(Counter::RefusedClosed);
+            Ok(change)
         }
         Some(status) => Err(status),
     }
 }
 
-/// Returns `None` for a kind that callers cannot report.
+/// Applies the token's terms to a fact. Returns `None` for a kind of outcome that callers cannot report.
 fn action(token: &Token, outcome: &Outcome, fact: Fact) -> Option<Action> {
     let note = match fact {
         Fact::Impression => Note::Impression,
@@ -127,70 +131,97 @@ fn action(token: &Token, outcome: &Outcome, fact: Fact) -> Option<Action> {
     Some(if bills { Action::Bill(note) } else { Action::Note(note) })
 }
 
-/// Returns `None` if the action changes the token. `was_stream` says whether its play already counts as a stream.
+/// Returns the status of an action that repeats an earlier one or comes too late, and `None` if the action changes the
+/// token. `was_stream` says whether the token's play already counts as a stream.
 fn status_if_unchanged(marks: Marks, is_open: bool, action: Action, was_stream: bool) -> Option<Status> {
-    match (marks.state, action) {
-        (TokenState::Released, _) | (TokenState::Finished, Action::Bill(_) | Action::Release | Action::Finish) => {
-            Some(Status::Released)
-        }
-        (_, Action::Nothing) | (TokenState::Settled, Action::Bill(_) | Action::Release | Action::Finish) => {
-            Some(Status::Duplicate)
-        }
-        // The closing has freed the money already.
-        (TokenState::Outstanding, Action::Finish) => (!is_open).then_some(Status::Duplicate),
-        (TokenState::Outstanding, Action::Bill(_) | Action::Release) => (!is_open).then_some(Status::RefusedClosed),
-        (_, Action::Note(note)) => {
-            (marks.has(note) || was_stream && note == Note::ShortStream).then_some(Status::Duplicate)
-        }
+    if marks.state == TokenState::Released {
+        return Some(Status::Released);
+    }
+    match action {
+        Action::Nothing => Some(Status::Duplicate),
+        Action::Note(note) if marks.has(note) => Some(Status::Duplicate),
+        Action::Note(Note::ShortStream) if was_stream => Some(Status::Duplicate),
+        Action::Note(_) => None,
+        Action::Bill(_) | Action::Release | Action::Finish => match marks.state {
+            TokenState::Released | TokenState::Finished => Some(Status::Released),
+            TokenState::Settled => Some(Status::Duplicate),
+            TokenState::Outstanding if is_open => None,
+            // Closing the allowance has already freed the money.
+            TokenState::Outstanding if action == Action::Finish => Some(Status::Duplicate),
+            TokenState::Outstanding => Some(Status::RefusedClosed),
+        },
     }
 }
 
-/// The change for a new fact about a token in its allowance.
+/// The change for a new fact that has come in time.
 #[inline]
 fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Change {
-    let (status, mark, money, counter, note) = match action {
-        Action::Bill(note) => (Status::Billed, Mark::Settled, Money::BillReserved, Some(Counter::Billed), Some(note)),
-        Action::Note(note) => (Status::Recorded, Mark::Note(note), Money::Stays, None, Some(note)),
-        Action::Release => (Status::Released, Mark::Released, Money::Release, Some(Counter::Released), None),
-        Action::Finish => (Status::Released, Mark::Finished, Money::Release, Some(Counter::Released), None),
-        Action::Nothing => unreachable!("it changes nothing"),
-    };
-    // With `one_play`, a stream outweighs a skip of the same play, in whichever order they come.
-    let is_outweighed =
-        |note: &Note| rules.one_play && NEGATIVE_NOTES.contains(note) && is_stream(marks, token.billable);
-    // The outcomes of hold-outs say nothing about the promotion, so they have counters of their own.
-    let counted = note.filter(|note| !outcome.hold_out && !is_outweighed(note));
-    let held_out = match action {
-        Action::Finish if outcome.hold_out => Some(Counter::HeldOut),
-        Action::Note(Note::Stream) if outcome.hold_out => Some(Counter::HeldOutStreams),
-        _ => None,
-    };
-    let [short, skip] = outweighed(marks, counted, rules);
-    let is_billed = status == Status::Billed;
-    let streams = if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams };
-    // With `measures_late`, the stream has been counted already.
-    let counts_stream = note == Some(Note::Stream) && !outcome.measures_late;
-    let lift = [counts_stream.then_some(streams), is_billed.then_some(Count::Micros)];
-    Change {
-        status,
-        mark: Some(mark),
-        money,
-        added: [counter, counted.map(Counter::Note), held_out],
-        taken_back: [short, skip, None],
-        is_late: false,
-        play: counted.filter(|_| outcome.track != 0 && rules.counts_listeners).and_then(|note| play(marks, note)),
-        lift: if outcome.measured { lift } else { [None; 2] },
-        teaches_lateness: is_billed && may_be_late(token, outcome),
-        row: Some((if is_billed { FeedEvent::Billed } else { FeedEvent::Recorded }, note)),
-        cap: cap_count(token, marks, outcome, action, rules),
+    let mut change;
+    match action {
+        Action::Bill(note) => {
+            change = Change { mark: Some(Mark::Settled), money: Money::BillReserved, ..Change::new(Status::Billed) };
+            change.added.push(Counter::Billed);
+            change.lift_money = outcome.measured;
+            change.teaches_lateness = may_be_late(token, outcome);
+            change.row = Some((FeedEvent::Billed, Some(note)));
+            count_note(&mut change, token, marks, outcome, note, rules);
+        }
+        Action::Note(note) => {
+            change = Change { mark: Some(Mark::Note(note)), ..Change::new(Status::Recorded) };
+            if outcome.hold_out && note == Note::Stream {
+                change.added.push(Counter::HeldOutStreams);
+            }
+            change.row = Some((FeedEvent::Recorded, Some(note)));
+            count_note(&mut change, token, marks, outcome, note, rules);
+        }
+        Action::Release | Action::Finish => {
+            let mark = if action == Action::Release { Mark::Released } else { Mark::Finished };
+            change = Change { mark: Some(mark), money: Money::Release, ..Change::new(Status::Released) };
+            change.added.push(Counter::Released);
+            if outcome.hold_out && action == Action::Finish {
+                change.added.push(Counter::HeldOut);
+            }
+            change.row = Some((FeedEvent::Recorded, None));
+        }
+        Action::Nothing => unreachable!("the caller has found that the action changes the token"),
+    }
+    change.cap = cap_count(token, marks, outcome, action, rules);
+    change
+}
+
+/// Counts a new kind of outcome for the lift, for the campaign and for the track.
+#[inline]
+fn count_note(change: &mut Change, token: &Token, marks: Marks, outcome: &Outcome, note: Note, rules: &Rules<'_>) {
+    // With `measures_late`, `Book::count_stream` has already counted the stream.
+    if note == Note::Stream && outcome.measured && !outcome.measures_late {
+        change.lift_stream = Some(if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams });
+    }
+    // A hold-out was not promoted, so its outcomes say nothing about the campaign or its track.
+    if outcome.hold_out {
+        return;
+    }
+    // A stream outweighs a skip of the same play, whichever of them is reported first.
+    if rules.one_play && NEGATIVE_NOTES.contains(&note) && is_stream(marks, token.billable) {
+        return;
+    }
+    change.added.push(Counter::Note(note));
+    take_back_outweighed(change, marks, note, rules);
+    if outcome.track != 0 && rules.counts_listeners {
+        change.play = play(marks, note);
     }
 }
 
-/// The counters that a newly counted stream takes back, because its play had counted as short or skipped.
+/// If the new note is a stream, takes back the earlier counts of the same play as short or skipped.
 #[inline]
-fn outweighed(marks: Marks, counted: Option<Note>, rules: &Rules<'_>) -> [Option<Counter>; 2] {
-    let is_stream = rules.one_play && counted == Some(Note::Stream);
-    NEGATIVE_NOTES.map(|note| (is_stream && marks.has(note)).then_some(Counter::Note(note)))
+fn take_back_outweighed(change: &mut Change, marks: Marks, note: Note, rules: &Rules<'_>) {
+    if !rules.one_play || note != Note::Stream {
+        return;
+    }
+    for negative in NEGATIVE_NOTES {
+        if marks.has(negative) {
+            change.taken_back.push(Counter::Note(negative));
+        }
+    }
 }
 
 /// What a newly counted note says about the track. A play that is reported as both short and skipped counts once.
@@ -199,23 +230,27 @@ fn play(marks: Marks, note: Note) -> Option<plays::Change> {
     match note {
         Note::Stream if was_skipped => Some(plays::Change::StreamedAfterSkip),
         Note::Stream => Some(plays::Change::Streamed),
-        Note::ShortStream | Note::Skip => (!was_skipped).then_some(plays::Change::Skipped),
+        Note::ShortStream | Note::Skip if was_skipped => None,
+        Note::ShortStream | Note::Skip => Some(plays::Change::Skipped),
         Note::Save => Some(plays::Change::Saved),
         Note::Impression => None,
     }
 }
 
-/// A frequency cap counts a play at its first outcome, unless the token was not used, its claim has counted, or the ranker
-/// does the counting.
+/// What the campaign's frequency cap learns from a new fact. The cap counts a play at the play's first outcome.
 fn cap_count(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Option<CapCount> {
-    let is_forgotten = outcome.last && outcome.stream_ms < token.min_stream_ms && mutant!(FinishedPlayForgotten);
-    if !token.has_frequency_cap || token.is_capped_at_claim || outcome.lacks_listener() || outcome.has_history {
-        None
-    } else if action == Action::Release || is_forgotten {
-        Some(CapCount::NotPlayed)
-    } else {
-        (rules.counts_listeners && !marks.is_played()).then_some(CapCount::Played)
+    if !token.has_frequency_cap || outcome.lacks_listener() {
+        return None;
     }
+    // The play was counted when its token was claimed, or the ranker counts it in the listener's history.
+    if token.is_capped_at_claim || outcome.has_history {
+        return None;
+    }
+    let is_short = outcome.last && outcome.stream_ms < token.min_stream_ms;
+    if action == Action::Release || (is_short && mutant!(FinishedPlayForgotten)) {
+        return Some(CapCount::NotPlayed);
+    }
+    if rules.counts_listeners && !marks.is_played() { Some(CapCount::Played) } else { None }
 }
 
 /// The decision for a token in its late window. It bills from free money, because its allowance has closed.
@@ -227,8 +262,9 @@ fn late(
     rules: &Rules<'_>,
     can_fund: impl FnOnce() -> bool,
 ) -> Decision {
+    assert!(!matches!(token.place, Place::Open(_)), "a token with reserved money never bills from free money");
     let note = match (token.fate, action) {
-        // A tail has no bits for other events.
+        // A tail cannot store these outcomes, so the book cannot tell whether they are new.
         (_, Action::Note(_) | Action::Nothing) => return Err(Status::ClosedUnknown),
         (Fate::Billed | Fate::Reversed, _) | (Fate::Void, Action::Finish) => return Err(Status::Duplicate),
         (Fate::Void, Action::Release) => return Err(Status::Released),
@@ -238,57 +274,62 @@ fn late(
         (Fate::Unused, Action::Bill(note)) => note,
     };
     let marks = token.marks(outcome);
-    let counted = rules.follows_late_reports.then_some(note);
-    let play = counted.filter(|_| outcome.track != 0).and_then(|note| play(marks, note));
-    let [short, skip] = outweighed(marks, counted, rules);
-    if !can_fund() {
-        return Ok(Change {
-            play,
-            added: [Some(Counter::Unfunded), None, None],
-            teaches_lateness: true,
-            row: Some((FeedEvent::Unfunded, Some(note))),
-            ..new_fate(Status::Unfunded, Fate::Void)
-        });
+    let mut change;
+    if can_fund() {
+        change = Change { money: Money::BillFree, ..new_fate(Status::BilledLate, Fate::Billed) };
+        change.added.push(Counter::Billed);
+        change.added.push(Counter::BilledLate);
+        change.added.push(Counter::Note(note));
+        // The token was counted as expired when its allowance closed.
+        change.taken_back.push(Counter::Expired);
+        if rules.follows_late_reports {
+            take_back_outweighed(&mut change, marks, note, rules);
+        }
+        change.lift_money = outcome.measured && outcome.measures_late;
+        if !mutant!(FeedSkipsLate) {
+            change.row = Some((FeedEvent::BilledLate, Some(note)));
+        }
+    } else {
+        change = new_fate(Status::Unfunded, Fate::Void);
+        change.added.push(Counter::Unfunded);
+        change.row = Some((FeedEvent::Unfunded, Some(note)));
     }
-    Ok(Change {
-        money: Money::BillFree,
-        added: [Counter::Billed, Counter::BilledLate, Counter::Note(note)].map(Some),
-        taken_back: [Some(Counter::Expired), short, skip],
-        play,
-        lift: [(outcome.measured && outcome.measures_late).then_some(Count::Micros), None],
-        teaches_lateness: true,
-        row: (!mutant!(FeedSkipsLate)).then_some((FeedEvent::BilledLate, Some(note))),
-        ..new_fate(Status::BilledLate, Fate::Billed)
-    })
+    // The track was played late, whether or not its owner pays for that.
+    change.teaches_lateness = true;
+    if rules.follows_late_reports && outcome.track != 0 {
+        change.play = play(marks, note);
+    }
+    Ok(change)
 }
 
 /// The decision for an outcome that does not bill, if its token is in a tail. It counts like a punctual one, except
-/// that the frequency cap and the lift no longer wait for it.
+/// for the frequency cap and the lift, which ignore it.
 #[cold]
 fn late_note(token: &Token, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Decision {
     let marks = token.marks(outcome);
     let was_stream = rules.one_play && is_stream(marks, token.billable);
-    match status_if_unchanged(marks, false, action, was_stream) {
-        Some(status) => Err(status),
-        None => {
-            Ok(Change { is_late: true, lift: [None; 2], cap: None, ..punctual(token, marks, outcome, action, rules) })
-        }
+    let is_open = false;
+    if let Some(status) = status_if_unchanged(marks, is_open, action, was_stream) {
+        return Err(status);
     }
+    let change = punctual(token, marks, outcome, action, rules);
+    Ok(Change { is_late: true, lift_stream: None, lift_money: false, cap: None, ..change })
 }
 
 /// The decision for the reversal of a token that has no reserved money.
 #[cold]
 fn reversal(token: &Token) -> Decision {
-    let credit = Change {
+    let mut credit = Change {
         money: Money::Credit,
-        added: [Some(Counter::Reversed), None, None],
         row: Some((FeedEvent::Reversed, None)),
         ..new_fate(Status::Reversed, Fate::Reversed)
     };
+    credit.added.push(Counter::Reversed);
     match token.fate {
         Fate::Billed => Ok(credit),
         Fate::Reversed if mutant!(ReversedTwice) => Ok(Change { mark: None, ..credit }),
         Fate::Reversed => Err(Status::Duplicate),
+        // There is nothing to credit yet, but a late report must not bill the play.
         Fate::Unused => Ok(new_fate(Status::Released, Fate::Void)),
         Fate::Void => Err(Status::Released),
     }
@@ -299,13 +340,14 @@ fn new_fate(status: Status, fate: Fate) -> Change {
     Change { mark: Some(Mark::Fate(fate)), is_late: true, ..Change::new(status) }
 }
 
+/// Whether the token can still bill after its allowance has closed.
 fn may_be_late(token: &Token, outcome: &Outcome) -> bool {
     token.has_late_window && !outcome.on_time_only
 }
 
 /// Whether a token's play counts as a stream. If streams are billable, every settled token is one.
 fn is_stream(marks: Marks, billable: i32) -> bool {
-    marks.has(Note::Stream) || billable == Kind::Stream as i32 && marks.state == TokenState::Settled
+    marks.has(Note::Stream) || (billable == Kind::Stream as i32 && marks.state == TokenState::Settled)
 }
 
 /// Whether a seeded bug bills this token although it is settled or released.

@@ -23,24 +23,55 @@ pub(super) enum Fact {
     Invalid,
 }
 
-/// The fact of an outcome's kind, and its further facts in the order in which they are applied.
-pub(super) fn facts(outcome: &Outcome) -> (Fact, [Option<Fact>; 3]) {
-    let event = match outcome.kind() {
-        Kind::Impression => Fact::Impression,
-        Kind::Stream => Fact::Stream,
-        Kind::Skip => Fact::Skip,
-        Kind::Save => Fact::Save,
-        Kind::NotUsed if outcome.hold_out => Fact::Over,
-        Kind::NotUsed => Fact::NotUsed,
-        Kind::ShortStream | Kind::Claimed | Kind::Unspecified => Fact::Invalid,
-    };
-    // A track that was shown and never played is no short stream.
-    let length = (outcome.last && event != Fact::Stream && outcome.stream_ms > 0).then_some(Fact::Stream);
-    let further = match event {
-        Fact::Over | Fact::NotUsed | Fact::Invalid => [None; 3],
-        _ if outcome.hold_out && !mutant!(HoldOutBills) => [length, Some(Fact::Over), None],
-        _ if outcome.last => [length, (event != Fact::Impression).then_some(Fact::Started), Some(Fact::Over)],
-        _ => [None; 3],
-    };
-    (event, further)
+/// All facts of one outcome. The last report of a play also gives the play's length, and says that the play is over.
+pub(super) struct Facts {
+    /// The fact that the outcome's kind states.
+    pub(super) event: Fact,
+    stream: Option<Fact>,
+    started: Option<Fact>,
+    over: Option<Fact>,
+}
+
+impl Facts {
+    #[inline]
+    pub(super) fn of(outcome: &Outcome) -> Self {
+        let event = match outcome.kind() {
+            Kind::Impression => Fact::Impression,
+            Kind::Stream => Fact::Stream,
+            Kind::Skip => Fact::Skip,
+            Kind::Save => Fact::Save,
+            Kind::NotUsed if outcome.hold_out => Fact::Over,
+            Kind::NotUsed => Fact::NotUsed,
+            Kind::ShortStream | Kind::Claimed | Kind::Unspecified => Fact::Invalid,
+        };
+        let mut facts = Self { event, stream: None, started: None, over: None };
+        if matches!(event, Fact::Over | Fact::NotUsed | Fact::Invalid) {
+            return facts;
+        }
+        // A length of 0 means that the track was shown and never played, which must not count as a short stream.
+        if outcome.last && event != Fact::Stream && outcome.stream_ms > 0 {
+            facts.stream = Some(Fact::Stream);
+        }
+        if outcome.hold_out && !mutant!(HoldOutBills) {
+            // A hold-out never bills, so its first report already frees its money.
+            facts.over = Some(Fact::Over);
+        } else if outcome.last {
+            if event != Fact::Impression {
+                facts.started = Some(Fact::Started);
+            }
+            facts.over = Some(Fact::Over);
+        }
+        facts
+    }
+
+    /// Whether the outcome says for how long the track was played.
+    pub(super) fn has_stream(&self) -> bool {
+        self.event == Fact::Stream || self.stream.is_some()
+    }
+
+    /// The facts that are applied after the event. [`Fact::Over`] comes last, because the token cannot bill after it.
+    #[inline]
+    pub(super) fn implied(&self) -> impl Iterator<Item = Fact> {
+        [self.stream, self.started, self.over].into_iter().flatten()
+    }
 }

@@ -16,7 +16,7 @@ use crate::{
 
 /// A token that the book knows, with the terms under which it was issued.
 pub(super) struct Token {
-    /// The position of its campaign. It is `None` if the campaign was deleted.
+    /// The position of the token's campaign in the book. It is `None` if the campaign was deleted.
     pub(super) at: Option<u32>,
     pub(super) place: Place,
     pub(super) fate: Fate,
@@ -41,12 +41,12 @@ pub(super) enum Place {
     Open(Marks),
     /// In a closed allowance.
     Closed(Marks),
-    /// In the campaign's tail.
+    /// In the campaign's tail, which remembers the tokens of old allowances until their late windows end.
     Tail(Box<Found>),
 }
 
 impl Token {
-    /// What is recorded for it.
+    /// The state of the token's money, and the kinds of outcomes that it already has.
     pub(super) fn marks(&self, outcome: &Outcome) -> Marks {
         match &self.place {
             Place::Open(marks) | Place::Closed(marks) => *marks,
@@ -79,6 +79,7 @@ pub(super) fn is_silent_after_closing(found: &Result<Token, Missing>) -> bool {
 }
 
 impl Book {
+    /// Looks for an outcome's token in its allowance, in the campaign's tail, or among the deleted campaigns.
     #[inline]
     pub(super) fn find(&self, outcome: &Outcome) -> Result<Token, Missing> {
         let Some(at) = self.by_key.get(&outcome.campaign).copied() else {
@@ -99,7 +100,7 @@ impl Book {
         Ok(Token { at: Some(at), has_frequency_cap: FrequencyLimit::from(&*state.spec).is_set(), ..token })
     }
 
-    /// `unknown` is the error if the book does not remember such a deletion.
+    /// Looks for a token of a deleted campaign. `unknown` is the error if the book does not remember such a deletion.
     #[cold]
     fn find_deleted(&self, outcome: &Outcome, unknown: Missing) -> Result<Token, Missing> {
         let deleted = self.deletions.get((outcome.campaign, outcome.incarnation)).ok_or(unknown)?;
@@ -140,23 +141,33 @@ impl Book {
         })
     }
 
-    /// Whether the budget, and the daily cap of the token's day, have free money for it. This may decode the history.
+    /// Whether the budget, and the daily cap of the token's day, have free money for a late play.
     pub(super) fn can_fund(&self, token: &Token, number: u32) -> bool {
-        let Some(state) = token.at.map(|at| self.state(at)) else { return false };
+        let Some(at) = token.at else { return false };
+        let state = self.state(at);
+        if state.ledger.free_micros() < token.price_micros {
+            return false;
+        }
         let cap_micros = state.cap_micros_of(number);
         let is_capped = cap_micros < u64::MAX && !mutant!(LateIgnoresCap);
-        let left_micros = || state.left_micros_on(token.day, cap_micros, self.settled_on(state, token.day));
-        state.ledger.free_micros() >= token.price_micros && (!is_capped || left_micros() >= token.price_micros)
+        if !is_capped {
+            return true;
+        }
+        // This comes last, because it may have to decode the campaign's history.
+        let settled_micros = self.settled_on(state, token.day);
+        state.left_micros_on(token.day, cap_micros, settled_micros) >= token.price_micros
     }
 
-    /// The owner for whom a token of this allowance is billed or credited, unless that is the campaign's present one.
+    /// The owner who is billed or credited for a token of this allowance. The campaign may have changed hands since the
+    /// grant. `None` stands for its present owner.
     #[inline]
     pub(super) fn other_owner(&self, at: u32, token: &Token, number: u32, is_credit: bool) -> Option<String> {
         let state = self.state(at);
         if is_credit && !state.knows_payer(number) {
             return Some(self.billed_owner(at, token));
         }
-        Some(state.payer(number)).filter(|payer| *payer != state.spec.owner).map(str::to_owned)
+        let payer = state.payer(number);
+        if payer == state.spec.owner { None } else { Some(payer.to_owned()) }
     }
 
     /// The owner who was billed for a token from before feature level 5. If several owners were billed on its day, it
@@ -167,7 +178,8 @@ impl Book {
     }
 }
 
-/// The token as its allowance knows it. `min_stream_ms` is the campaign's, which applies to allowances without their own.
+/// Reads a token from its allowance. The caller adds the position and the frequency cap of a campaign that still exists.
+/// `min_stream_ms` is the campaign's setting, which applies if the allowance has none.
 #[inline(always)]
 fn in_allowance(allowance: &Allowance, outcome: &Outcome, billable: i32, min_stream_ms: u64) -> Result<Token, Missing> {
     if allowance.has_lapsed {
@@ -195,7 +207,7 @@ fn in_allowance(allowance: &Allowance, outcome: &Outcome, billable: i32, min_str
     })
 }
 
-/// When a token was issued. The time of its grant stands in if the token does not say.
+/// When a token was issued. Tokens of version 1 lack that time, so they get the time of their grant.
 fn issued_ms(outcome: &Outcome, granted_ms: u64) -> u64 {
     match outcome.issued_s {
         0 => granted_ms.min(TIME_MAX_MS),

@@ -1,4 +1,4 @@
-//! Counts placements and streams for lift. Both groups follow the same rules here, whatever becomes of their money.
+//! Counts placements and streams for lift. Promoted tokens and hold-outs follow the same rules here, whether or not they bill.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use crate::{
 impl Book {
     /// Counts a token as a placement, unless that was done before. Returns whether it was counted now.
     ///
-    /// The placement also uses up the frequency cap. Nobody reports a hold-out as unused, so the promoted listeners would
-    /// get more chances to play a track if their reports freed the cap.
+    /// The placement also counts for the frequency cap, even if it is later reported as unused. Hold-outs get no such
+    /// reports, so promoted listeners would otherwise get more chances to play the track.
     pub(super) fn count_placement(&mut self, outcome: &Outcome, rules: &Rules<'_>) -> bool {
         let Outcome { number, sequence, hold_out, has_biased_history, .. } = *outcome;
         let now_ms = rules.now_ms;
@@ -20,10 +20,14 @@ impl Book {
         let state = self.state_mut(at);
         let has_cap = FrequencyLimit::from(&*state.spec).is_set();
         let allowance = state.open.get_mut(&number).or_else(|| state.closed.get_mut(&number));
-        let Some(allowance) = allowance.filter(|allowance| sequence < allowance.n) else { return false };
+        let Some(allowance) = allowance else { return false };
+        if sequence >= allowance.n {
+            return false;
+        }
         let caps_claims = allowance.caps_claims;
         let is_new = Arc::make_mut(allowance).measure(sequence);
-        // Only the claim's outcome knows of a biased history, and a report may overtake it.
+        // Only the claim says whether the ranker's history was biased. A report may have arrived first, so a claim with
+        // that flag is noted even if its token was counted before.
         if is_new || has_biased_history {
             self.buckets_mut(at, now_ms).note_counting(caps_claims && !has_biased_history);
         }
@@ -38,11 +42,14 @@ impl Book {
         true
     }
 
-    /// Counts the first play of a token that is long enough, for as long as the book knows the token.
+    /// Counts a token's stream for lift, once. A stream that is too short or whose token is forgotten does not count.
     pub(super) fn count_stream(&mut self, outcome: &Outcome, now_ms: u64) {
         let Outcome { number, sequence, hold_out, stream_ms, .. } = *outcome;
         let Ok(token) = self.find(outcome) else { return };
-        let Some(at) = token.at.filter(|_| stream_ms >= token.min_stream_ms) else { return };
+        let Some(at) = token.at else { return };
+        if stream_ms < token.min_stream_ms {
+            return;
+        }
         let is_new = match token.place {
             Place::Open(_) | Place::Closed(_) => {
                 self.change_allowance(at, number, |allowance| allowance.measure_stream(sequence))

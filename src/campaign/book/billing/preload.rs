@@ -1,7 +1,9 @@
-//! With many campaigns, an outcome mostly waits for memory, because it changes about thirty places of its campaign and its
-//! history. Reading the same place for several outcomes in a short loop lets the processor wait for all of them at once.
+//! Loads the memory that the next outcomes will change into the processor's cache.
+//!
+//! An outcome changes about thirty places in its campaign and its history, so with many campaigns it mostly waits for
+//! memory. Reading the same place for several outcomes in a short loop lets the processor wait for all of them at once.
 
-use std::{array, hint::black_box};
+use std::hint::black_box;
 
 use crate::{
     book::{
@@ -23,14 +25,19 @@ impl Book {
         if outcomes.len() < 2 {
             return;
         }
-        let states: [Option<&CampaignState>; OUTCOMES_AT_ONCE] =
-            array::from_fn(|at| self.slot(*self.by_key.get(&outcomes.get(at)?.campaign)?).if_unpacked());
-        let histories: [Option<&Recent>; OUTCOMES_AT_ONCE] = array::from_fn(|at| {
-            outcomes.get(at).and_then(|outcome| self.archive.decoded_recent((outcome.campaign, outcome.incarnation)))
-        });
+        let mut states: [Option<&CampaignState>; OUTCOMES_AT_ONCE] = [None; _];
+        for (state, outcome) in states.iter_mut().zip(outcomes) {
+            *state = self.by_key.get(&outcome.campaign).and_then(|at| self.slot(*at).if_unpacked());
+        }
+        let mut histories: [Option<&Recent>; OUTCOMES_AT_ONCE] = [None; _];
+        for (recent, outcome) in histories.iter_mut().zip(outcomes) {
+            *recent = self.archive.decoded_recent((outcome.campaign, outcome.incarnation));
+        }
         let states = || states.iter().zip(outcomes).filter_map(|(state, outcome)| Some(((*state)?, outcome)));
         let histories = || histories.iter().zip(outcomes).filter_map(|(recent, outcome)| Some(((*recent)?, outcome)));
 
+        // Each loop follows one more pointer than the loops before it. The values do not matter, and `black_box` only keeps
+        // the compiler from removing the reads.
         for (state, _) in states() {
             let lengths = state.open.len() ^ state.tracks.len() ^ state.token_terms.len();
             black_box((state.incarnation, state.ledger.settled_micros(), state.counters.billed, lengths));

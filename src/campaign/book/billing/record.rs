@@ -18,7 +18,7 @@ use crate::{
         silences::Report,
         unsaved::Part,
     },
-    proto::Outcome,
+    proto::{Outcome, OutcomeStatus as Status},
 };
 
 impl Book {
@@ -36,59 +36,81 @@ impl Book {
         amounts: &mut Vec<u64>,
     ) {
         let at = token.at.expect("a deleted campaign does not change");
+        let is_open = matches!(token.place, Place::Open(_));
+        let uses_reserve = matches!(change.money, Money::BillReserved | Money::Release);
+        assert!(is_open || !uses_reserve, "only an open allowance has reserved money");
+        // The caller pairs the amounts of the reply with these statuses.
+        let has_amount = matches!(change.status, Status::Billed | Status::BilledLate | Status::Reversed);
+        let is_charged = matches!(change.money, Money::BillReserved | Money::BillFree | Money::Credit);
+        assert_eq!(has_amount, is_charged, "the status says whether money was billed or credited");
+
         let now_ms = rules.now_ms;
-        let owner = self.other_owner(at, token, outcome.number, change.money == Money::Credit);
+        let is_credit = change.money == Money::Credit;
+        let owner = self.other_owner(at, token, outcome.number, is_credit);
         self.change_money(at, |state| {
-            if !matches!(change.money, Money::Stays | Money::Release) {
+            if has_amount {
                 amounts.push(if state.spec.counts_plays { 0 } else { token.price_micros });
             }
             change_campaign(state, token, outcome, change, rules);
         });
+
         let tally = change.tally(token);
         if !tally.is_empty() {
             let entry = history_entry(token, outcome, tally, change.is_late, rules);
-            self.record_outcome(at, owner.as_deref(), &entry, rules.archives.then_some(now_ms));
+            let new_history_ms = if rules.archives { Some(now_ms) } else { None };
+            self.record_outcome(at, owner.as_deref(), &entry, new_history_ms);
         }
-        for count in change.lift.into_iter().flatten() {
-            let amount = if count == Count::Micros { token.price_micros } else { 1 };
-            self.record_lift(at, outcome, count, amount, now_ms);
+        if let Some(streams) = change.lift_stream {
+            self.record_lift(at, outcome, streams, 1, now_ms);
+        }
+        if change.lift_money {
+            self.record_lift(at, outcome, Count::Micros, token.price_micros, now_ms);
         }
         if let Some((event, note)) = change.row {
             let Token { price_micros, issued_ms, day, .. } = *token;
-            let reversal = rules.reversal.filter(|_| change.money == Money::Credit);
-            self.feed_token(
-                at,
-                TokenRow { event, outcome, note, price_micros, issued_ms, day, owner, reversal },
-                now_ms,
-            );
+            let reversal = if is_credit { rules.reversal } else { None };
+            let row = TokenRow { event, outcome, note, price_micros, issued_ms, day, owner, reversal };
+            self.feed_token(at, row, now_ms);
         }
         if change.teaches_lateness {
             self.late.observe(token.issued_ms, now_ms, change.is_late);
             self.changes.meta = true;
         }
-        if let Some(count) = change.cap {
-            self.count_for_cap(at, outcome, (count == CapCount::Played).then_some(now_ms), rules.recording);
+        match change.cap {
+            Some(CapCount::Played) => self.count_for_cap(at, outcome, Some(now_ms), rules.recording),
+            Some(CapCount::NotPlayed) => self.count_for_cap(at, outcome, None, rules.recording),
+            None => {}
         }
-        if token.has_late_window && token.fate == Fate::Unused && !matches!(token.place, Place::Open(_)) {
+        let was_awaited_late = token.has_late_window && token.fate == Fate::Unused && !is_open;
+        if was_awaited_late {
+            // Once the token's fate is decided, the campaign need not keep money for its late play.
             if matches!(change.mark, Some(Mark::Fate(_))) {
                 self.change_cut_reserves(at, outcome.number, -token.price_micros.cast_signed());
             }
             self.end_silence(token, outcome, change, now_ms);
         }
+
         self.add_effects(at, token, outcome, change, now_ms);
         self.mark_token(at, &mut token.place, outcome, change.mark);
     }
 
-    /// Counts a report for an unused token in its late window, if it shows whether the token will bill.
+    /// Counts a report for an unused token in its late window. From these counts, the shard estimates how many tokens
+    /// without a report will still bill.
     #[cold]
     fn end_silence(&mut self, token: &Token, outcome: &Outcome, change: &Change, now_ms: u64) {
         let Some(silences) = &mut self.silences else { return };
         let is_dropped = matches!(change.mark, Some(Mark::Fate(_) | Mark::Note(Note::Skip | Note::ShortStream)));
-        let report = match (change.teaches_lateness, token.marks(outcome).is_skipped()) {
-            (true, true) => Report::PlayedAfterSkip,
-            (true, false) => Report::Played,
-            (false, false) if is_dropped => Report::Dropped,
-            (false, _) => return,
+        let is_played = change.teaches_lateness;
+        let was_skipped = token.marks(outcome).is_skipped();
+        let report = if is_played && was_skipped {
+            Report::PlayedAfterSkip
+        } else if is_played {
+            Report::Played
+        } else if is_dropped && !was_skipped {
+            Report::Dropped
+        } else {
+            // The report does not say whether the token will bill, or an earlier skip was already counted.
+            return;
         };
         silences.end(report, token.issued_ms, now_ms);
         self.changes.meta = true;
@@ -100,7 +122,11 @@ impl Book {
         let Outcome { number, sequence, .. } = *outcome;
         match (place, mark) {
             (Place::Open(_) | Place::Closed(_), Some(mark)) => {
-                if self.change_allowance(at, number, |allowance| mark.store(allowance, sequence)) {
+                let is_used_up = self.change_allowance(at, number, |allowance| {
+                    mark.store(allowance, sequence);
+                    allowance.is_open() && allowance.outstanding() == 0
+                });
+                if is_used_up {
                     self.close(at, number);
                 }
             }
@@ -112,11 +138,12 @@ impl Book {
                 found.note(note, sequence, &mut self.archive);
                 self.mark(at, Part::Ledger);
             }
+            // The token stays as it is, but the campaign's counters have changed.
             _ => self.mark(at, Part::Ledger),
         }
     }
 
-    /// Tells the actors and the cells.
+    /// Adds the change to the command's effects, from which the actors and the cells learn of it.
     #[inline]
     fn add_effects(&mut self, at: u32, token: &Token, outcome: &Outcome, change: &Change, at_ms: u64) {
         if let Some(change) = change.play {
@@ -124,7 +151,9 @@ impl Book {
         }
         let delta = self.delta(at);
         delta.settled_micros += change.billed_micros(token);
-        delta.released_micros += if change.money == Money::Release { token.price_micros } else { 0 };
+        if change.money == Money::Release {
+            delta.released_micros += token.price_micros;
+        }
         change.count(token, &mut delta.counters);
         change.take_back(&mut delta.taken_back, u64::saturating_add);
     }
@@ -142,15 +171,14 @@ fn change_campaign(state: &mut CampaignState, token: &Token, outcome: &Outcome, 
     change.count(token, &mut state.counters);
     change.take_back(&mut state.counters, u64::saturating_sub);
     if let Some(play) = change.play {
-        let place = (outcome.track, rules.by_surface.then_some(outcome.surface));
-        plays::record_on(&mut state.tracks, place, play, outcome.usual_skips_permille, rules.now_ms);
+        let surface = if rules.by_surface { Some(outcome.surface) } else { None };
+        plays::record_on(&mut state.tracks, (outcome.track, surface), play, outcome.usual_skips_permille, rules.now_ms);
     }
 }
 
 impl Mark {
-    /// Returns whether the allowance is open and has no token left that could bill.
     #[inline]
-    fn store(self, allowance: &mut Allowance, sequence: u32) -> bool {
+    fn store(self, allowance: &mut Allowance, sequence: u32) {
         match self {
             Self::Settled => allowance.settle(sequence),
             Self::Released => allowance.release(sequence),
@@ -158,7 +186,6 @@ impl Mark {
             Self::Note(note) => assert!(allowance.note(note, sequence), "a kind is noted once"),
             Self::Fate(fate) => allowance.set_fate(sequence, fate),
         }
-        allowance.is_open() && allowance.outstanding() == 0
     }
 }
 
@@ -167,7 +194,7 @@ fn history_entry<'a>(token: &Token, outcome: &Outcome, tally: Tally, is_late: bo
     Entry {
         hour: (token.issued_ms / HOUR_MS) as u32,
         day: token.day,
-        late_in_hour: is_late.then_some((rules.now_ms / HOUR_MS) as u32),
+        late_in_hour: if is_late { Some((rules.now_ms / HOUR_MS) as u32) } else { None },
         by_period: rules.by_period,
         track: outcome.track,
         surface: rules.surfaces.get(&outcome.surface).map_or("", String::as_str),
