@@ -151,10 +151,12 @@ impl ActorState {
         self.executor.cell()
     }
 
+    /// Runs one step of the controller, and sends the resulting grants, shrinks and checkpoint to the supervisor.
     fn step(&mut self) {
         let book = self.shard.book();
         let Cell { key, incarnation, .. } = *self.cell();
         let Some(campaign) = book.campaign(key).filter(|campaign| campaign.incarnation == incarnation) else {
+            // The campaign was removed, so the actor stops issuing tokens and asks to be ended.
             drop(book);
             self.cell().tokens().seal();
             return self.send(ActorRequest { idle: true, ..ActorRequest::default() });
@@ -179,8 +181,10 @@ impl ActorState {
         });
     }
 
+    /// Installs the allowance that the latest entry has granted, if there is one.
     fn entry_done(&mut self) {
-        // The supervisor counts only ticks. Counting this message here lets the cell notice a hang in it too.
+        // A cell stops issuing tokens if its actor takes too long over a message. The supervisor registers only the ticks
+        // that it sends, so the actor registers this message itself.
         self.cell().inbox().admit_message(self.clock.monotonic_ms());
         let key = self.cell().key;
         self.executor.entry_done(self.shard.book().campaign(key));
@@ -194,6 +198,7 @@ impl ActorState {
         self.send(ActorRequest { checkpoint, last: true, ..ActorRequest::default() });
     }
 
+    /// Tells the cell that the actor still works. If the cell had suspended itself meanwhile, the metric counts that.
     fn message_handled(&self) {
         if self.cell().inbox().message_handled(self.clock.monotonic_ms()) {
             self.metrics.cells_suspended.inc();

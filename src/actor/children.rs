@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeSet, HashMap},
     iter::from_fn,
-    sync::Arc,
 };
 
 use ractor::{Actor, ActorCell, ActorId, ActorRef};
@@ -20,7 +19,6 @@ use super::{
 };
 use crate::cell::HolderState;
 use andante_campaign::{
-    allowance::Allowance,
     book::CampaignState,
     controller::schedule::{BUSY_INTERVAL_MAX_MS, Moment},
     key_hash::KeyState,
@@ -128,12 +126,14 @@ impl Children {
         !(self.interim_holders.is_empty() && self.backlog.is_empty() && self.steps.is_empty())
     }
 
-    /// Ticks the actors of campaigns that are due; starts those that have none, if `starting`.
+    /// Ticks the actors of the campaigns that are due, as far as the quota allows. With `starting`, it also starts the
+    /// actors that are missing.
     pub(super) async fn tick(&mut self, myself: &ActorRef<ShardMessage>, now_ms: u64, starting: bool) {
         let monotonic_ms = self.args.clock.monotonic_ms();
         let quota = self.quota.begin();
         let mut due = self.due_by_traffic(now_ms, monotonic_ms);
         due.extend(from_fn(|| self.wakes.pop(now_ms)));
+        // A campaign with an actor queues for a step. Only those that need a new actor stay in `due`.
         due.retain(|key| {
             let Some(child) = self.children.get(key) else { return true };
             self.steps.set_earlier(*key, monotonic_ms + child.cell.schedule().delay_max_ms(monotonic_ms));
@@ -171,17 +171,27 @@ impl Children {
         self.pending_requests.insert(key);
     }
 
-    /// Starts up to `left` actors: of campaigns that are `due` now, of the backlog, of interim holders.
+    /// Starts up to `left` actors. The campaigns that are `due` come first, then the backlog, and then the interim holders.
     async fn start_some(&mut self, myself: &ActorRef<ShardMessage>, due: BTreeSet<u64>, now_ms: u64, mut left: usize) {
         let mut due = due.into_iter();
-        while let Some(key) = due.next().or_else(|| (left > 0).then(|| self.backlog.pop_first())?) {
+        loop {
+            let next = match due.next() {
+                None if left > 0 => self.backlog.pop_first(),
+                next => next,
+            };
+            let Some(key) = next else { break };
+            // A campaign whose takeover grant is in flight gets its actor after its interim holder.
             if self.children.contains_key(&key) || self.interim_holders.is_requested(key) {
                 continue;
             }
-            match self.restart_at.get(&key) {
-                Some(at_ms) if now_ms < *at_ms => self.wakes.set(key, *at_ms),
-                _ if left > 0 => left -= usize::from(self.start(myself, key).await),
-                _ => drop(self.backlog.insert(key)),
+            if let Some(&restart_ms) = self.restart_at.get(&key)
+                && now_ms < restart_ms
+            {
+                self.wakes.set(key, restart_ms);
+            } else if left == 0 {
+                self.backlog.insert(key);
+            } else if self.start(myself, key).await {
+                left -= 1;
             }
         }
         let mut postponed = Vec::new();
@@ -191,8 +201,8 @@ impl Children {
             if self.children.contains_key(&key) {
                 // The actor of an earlier term is still ending.
                 postponed.push(key);
-            } else {
-                left -= usize::from(self.start(myself, key).await);
+            } else if self.start(myself, key).await {
+                left -= 1;
             }
         }
         self.interim_holders.postpone(postponed);
@@ -241,8 +251,8 @@ impl Children {
         due
     }
 
-    /// Starts a campaign's actor unless the campaign is quarantined or removed. The actor's first request arrives like
-    /// that of a tick.
+    /// Starts a campaign's actor unless the campaign is quarantined or removed. Returns whether it was started. A new actor
+    /// makes its first step at once, so the supervisor awaits its request.
     async fn start(&mut self, myself: &ActorRef<ShardMessage>, key: u64) -> bool {
         let shard = self.args.shard.clone();
         let interim = self.interim_holders.take(key);
@@ -258,6 +268,7 @@ impl Children {
             self.forget(key);
             tracing::info!(shard = %shard.id, campaign = %cell.view().settings.name, "quarantine lifted: the campaign was changed");
         }
+        // The interim holder may belong to an earlier campaign of the same name, which had another cell.
         let interim = interim.filter(|interim| interim.is_of(&cell));
         let epoch = interim.as_ref().map_or_else(|| shard.next_epoch(), InterimHolder::epoch);
         let args = CampaignArgs {
@@ -309,7 +320,7 @@ impl Children {
         backs_off || quarantined.is_some_and(|at| *at == (campaign.incarnation, campaign.revision))
     }
 
-    /// An actor's request has arrived.
+    /// Records that an actor has answered its tick. The last answer tells the quota how long the steps took.
     pub(super) fn request_received(&mut self, key: u64) {
         if self.pending_requests.remove(&key) && !self.has_pending_requests() {
             self.quota.done(self.args.clock.monotonic_ms());
@@ -346,6 +357,7 @@ impl Children {
                 if stay && !child.retiring {
                     cell.tokens().outlive_actor(shard.next_epoch());
                 }
+                // This does nothing to a cell that has just got a new epoch.
                 cell.tokens().end(child.epoch, HolderState::Dormant);
                 given_up.extend(cell.tokens().take_shrinks());
             }
@@ -362,7 +374,9 @@ impl Children {
         }
         self.pending_requests.clear();
         self.backlog.clear();
-        (self.parkings, self.steps, self.wakes) = Default::default();
+        self.parkings = TimerQueue::default();
+        self.steps = TimerQueue::default();
+        self.wakes = TimerQueue::default();
         given_up
     }
 
@@ -443,19 +457,20 @@ impl Children {
     fn never_installed(&self, key: u64, epoch: u64) -> Vec<proto::Shrink> {
         let holder = Holder { cell_epoch: epoch, ..self.node() };
         let book = self.args.shard.book();
-        let cell = self.args.shard.cell(key);
-        let campaign = book.campaign(key).zip(cell).filter(|(campaign, cell)| campaign.incarnation == cell.incarnation);
-        let Some((campaign, cell)) = campaign else { return Vec::new() };
-        let unused =
-            campaign.open.values().filter(|a| a.holder == holder && cell.tokens().never_installed(epoch, a.number));
-        let shrink = |allowance: &Arc<Allowance>| proto::Shrink {
-            campaign: key,
-            incarnation: campaign.incarnation,
-            number: allowance.number,
-            issued: 0,
-            holder: Some(holder),
-        };
-        unused.map(shrink).collect()
+        let mut shrinks = Vec::new();
+        let Some(cell) = self.args.shard.cell(key) else { return shrinks };
+        let Some(campaign) = book.campaign(key) else { return shrinks };
+        let incarnation = campaign.incarnation;
+        if incarnation != cell.incarnation {
+            return shrinks;
+        }
+        for allowance in campaign.open.values() {
+            let number = allowance.number;
+            if allowance.holder == holder && cell.tokens().never_installed(epoch, number) {
+                shrinks.push(proto::Shrink { campaign: key, incarnation, number, issued: 0, holder: Some(holder) });
+            }
+        }
+        shrinks
     }
 
     fn failed(&mut self, key: u64) {

@@ -37,7 +37,10 @@ impl Executor {
             cell.tokens().begin(controller.holder().cell_epoch);
         }
         // The cell has the inherited allowance and its sequence counter, so it must not be installed again.
-        let newest_installed = inherited_allowance.filter(|_| !mutant!(ResumeOldSequence)).unwrap_or(0);
+        let newest_installed = match inherited_allowance {
+            Some(number) if !mutant!(ResumeOldSequence) => number,
+            _ => 0,
+        };
         Self { cell, controller, newest_installed }
     }
 
@@ -50,7 +53,8 @@ impl Executor {
         self.controller.holder()
     }
 
-    /// Makes one step. `campaign` comes from the leader's `book`.
+    /// Installs new allowances, runs one step of the controller, and publishes its decision in the cell. `campaign` must
+    /// come from `book`.
     pub fn step(&mut self, at: Moment, campaign: &CampaignState, book: &Book) -> Decision {
         self.install_granted(campaign);
         let time = step_time(book, campaign, at.now_ms);
@@ -61,7 +65,9 @@ impl Executor {
         self.cell.set_capped_until(decision.capped_until_ms);
         self.cell.publish_weights(decision.weights);
         self.cell.inbox().publish_guidance(&decision.guidance);
-        if let Some((qualities, plays)) = decision.qualities.as_ref().zip(observation.plays.as_ref()) {
+        if let Some(qualities) = &decision.qualities
+            && let Some(plays) = &observation.plays
+        {
             self.cell.publish_own_qualities(qualities.clone(), plays, at.now_ms);
         }
         if let Some(status) = &decision.status {
@@ -94,6 +100,7 @@ impl Executor {
         self.controller.final_checkpoint(now_ms)
     }
 
+    /// Collects what this node's cell has counted since the last step, and what other nodes have reported.
     fn observe(&self, at: Moment) -> Observation {
         let reports = self.cell.inbox().take_reports();
         let runs_out = self.cell.schedule().runs_out(at);

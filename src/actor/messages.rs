@@ -11,14 +11,13 @@ pub(crate) enum ShardMessage {
     Tick,
     /// A request of a campaign's actor.
     Request {
-        /// The campaign.
+        /// The key of the actor's campaign.
         key: u64,
-        /// The request.
         request: Box<ActorRequest>,
     },
-    /// A tick's entry was applied, or not.
+    /// The proposal of an entry with grants, shrinks and checkpoints has ended.
     EntryDone(EntryResult),
-    /// A closing was applied, or not.
+    /// The proposal of a `CloseExpired` command has ended, whether or not it was applied.
     Closed {
         /// The session in which it was proposed.
         session: u64,
@@ -55,13 +54,12 @@ pub(crate) struct ActorRequest {
 /// The outcome of proposing an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryOutcome {
-    /// Applied.
     Applied,
-    /// Surely not applied.
+    /// The entry was certainly not applied.
     NotApplied,
-    /// Applied or not; it may still be applied.
+    /// The entry may have been applied, or may still be applied later.
     Unknown,
-    /// Surely not applied: the node is stopping.
+    /// The entry was certainly not applied, because the node is stopping.
     Stopping,
 }
 
@@ -70,12 +68,10 @@ pub(crate) enum EntryOutcome {
 pub(crate) struct EntryResult {
     /// The session in which it was proposed.
     pub(crate) session: u64,
-    /// Whether it was applied.
     pub(crate) outcome: EntryOutcome,
     /// Grants that actors requested.
     pub(crate) grants: Vec<proto::Grant>,
     /// Grants for interim holders.
     pub(crate) interim_grants: Vec<proto::Grant>,
-    /// Shrinks.
     pub(crate) shrinks: Vec<proto::Shrink>,
 }

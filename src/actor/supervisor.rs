@@ -9,6 +9,8 @@
 //! | no leader is known | cells issue their remaining tokens for some seconds, and nothing is proposed |
 //! | another node leads | actors end, and the cells keep their allowances as followers |
 
+use std::mem;
+
 use andante_campaign::{book::CampaignState, proto::Grant};
 use andante_cluster::host::{Host, Leadership};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
@@ -23,10 +25,9 @@ use super::{
 };
 use crate::{cell::HolderState, shard::Role};
 
-/// How long draining waits for a leader that applies the shrinks: an election takes a second or two.
+/// How long a stopping node waits for a leader to apply its shrinks. It covers an election, which takes a second or two.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The supervisor.
 pub(crate) struct ShardSupervisor;
 
 /// State of a shard's supervisor.
@@ -36,9 +37,11 @@ pub(crate) struct ShardState {
     proposer: TickProposer,
     /// The latest term in which this node was leader.
     term: u64,
-    /// No more actors are started.
+    /// Whether the node is stopping, so that no more actors are started.
     draining: bool,
+    /// The caller that waits for the end of the draining.
     drained: Option<RpcReplyPort<()>>,
+    /// The task that sends the changes of leadership.
     follower: JoinHandle<()>,
 }
 
@@ -153,32 +156,44 @@ impl ShardState {
         self.maybe_propose(myself);
     }
 
-    fn actor_request(&mut self, myself: &ActorRef<ShardMessage>, key: u64, request: ActorRequest) {
-        self.proposer.add_shrinks(request.shrinks);
+    /// Takes the request that an actor sends after each step. One entry is proposed once all ticked actors have answered.
+    fn actor_request(&mut self, myself: &ActorRef<ShardMessage>, key: u64, mut request: ActorRequest) {
+        self.proposer.add_shrinks(mem::take(&mut request.shrinks));
         // The grants of an actor that has ended are dropped, because no other holder may use them.
         if self.children.is_running(key, request.epoch) {
-            if let Some(checkpoint) = request.checkpoint {
-                self.proposer.add_checkpoint(key, checkpoint);
-            }
-            if request.last {
-                self.children.stop(key).into_iter().for_each(|ended| self.ended(ended));
-            } else if self.children.stays(key, request.epoch) {
-                if request.idle {
-                    self.children.retire(key);
-                } else {
-                    if request.grants.is_empty() {
-                        self.children.park(key);
-                    }
-                    self.proposer.add_grants(key, request.grants);
-                    if let Some(at) = request.wake_ms {
-                        self.children.wake_at(key, at);
-                    }
-                }
-            }
+            self.serve_running_actor(key, request);
         }
         self.children.request_received(key);
         if !self.children.has_pending_requests() {
             self.maybe_propose(myself);
+        }
+    }
+
+    fn serve_running_actor(&mut self, key: u64, request: ActorRequest) {
+        if let Some(checkpoint) = request.checkpoint {
+            self.proposer.add_checkpoint(key, checkpoint);
+        }
+        if request.last {
+            if let Some(ended) = self.children.stop(key) {
+                self.ended(ended);
+            }
+            return;
+        }
+        // An actor that was told to end gets no further allowance.
+        if !self.children.stays(key, request.epoch) {
+            return;
+        }
+        if request.idle {
+            self.children.retire(key);
+            return;
+        }
+        // An actor with grants keeps its task, because it gets the entry's result soon.
+        if request.grants.is_empty() {
+            self.children.park(key);
+        }
+        self.proposer.add_grants(key, request.grants);
+        if let Some(wake_ms) = request.wake_ms {
+            self.children.wake_at(key, wake_ms);
         }
     }
 
@@ -187,6 +202,7 @@ impl ShardState {
         self.proposer.add_shrinks(shrinks);
     }
 
+    /// Lets the holders install what an entry has granted, and returns the allowances that no holder will use.
     fn entry_done(&mut self, myself: &ActorRef<ShardMessage>, result: EntryResult) {
         let EntryResult { session, outcome, grants, interim_grants, shrinks } = result;
         let mut keys: Vec<u64> = grants.iter().map(|grant| grant.campaign).collect();
@@ -195,14 +211,14 @@ impl ShardState {
         if outcome == EntryOutcome::Applied {
             self.children.wake_at_ends(&grants);
         }
-        let current = self.proposer.entry_done(myself, session, outcome, shrinks);
-        let unused = if current && outcome == EntryOutcome::Applied && !self.draining {
+        let is_of_this_session = self.proposer.entry_done(myself, session, outcome, shrinks);
+        let unused = if is_of_this_session && outcome == EntryOutcome::Applied && !self.draining {
             self.children.interim_holders.granted(&self.args.shard, interim_grants)
         } else {
             self.children.interim_holders.not_granted(&interim_grants);
             interim_grants
         };
-        // Grants that were surely not applied need no shrink.
+        // An unused grant may have reserved money, unless its entry was certainly not applied.
         if matches!(outcome, EntryOutcome::Applied | EntryOutcome::Unknown) {
             self.proposer.add_shrinks(takeover::give_back(unused));
             let node = self.children.node();
@@ -213,6 +229,7 @@ impl ShardState {
         self.maybe_propose(myself);
     }
 
+    /// Switches to the role that follows from a change of leadership. The table at the top of this file lists the cases.
     fn leadership_changed(&mut self, myself: &ActorRef<ShardMessage>, leadership: &Leadership) {
         let before = self.args.shard.role();
         let role = before.after(leadership);
@@ -249,11 +266,14 @@ impl ShardState {
         self.maybe_propose(myself);
     }
 
+    /// Begins to lead in a new term, and requests allowances for the active campaigns that have no holder here.
     fn lead(&mut self, myself: &ActorRef<ShardMessage>) {
         let shard = self.args.shard.clone();
         let waiting = self.proposer.lead();
+        // The actors must not wait for an entry of the previous session, whose result may take long.
         self.children.entry_done(&waiting);
-        // Setting the time in an earlier term has already sealed all cells.
+        // If an operator set the shard's time in an earlier term, that has already sealed all cells. Clearing the flag keeps
+        // the next tick from restarting the new holders.
         shard.take_time_set();
         shard.mark_due_dirty();
         let mut requested = 0;
@@ -310,8 +330,11 @@ impl ShardState {
 
     /// Publishes when this shard's next tick is due even without traffic.
     fn publish_due(&self) {
-        let stale = if self.args.shard.has_stale_weights() { 0 } else { u64::MAX };
-        self.args.shard.set_next_due(stale.min(self.children.due_ms()).min(self.proposer.due_ms()));
+        let mut due_ms = self.children.due_ms().min(self.proposer.due_ms());
+        if self.args.shard.has_stale_weights() {
+            due_ms = 0;
+        }
+        self.args.shard.set_next_due(due_ms);
     }
 }
 

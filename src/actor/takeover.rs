@@ -14,6 +14,7 @@ use std::{
 };
 
 use andante_campaign::{
+    allowance::Allowance,
     book::{Book, CampaignState},
     controller::take_over,
     proto::{self, Holder},
@@ -25,7 +26,7 @@ use crate::{
     shard::Shard,
 };
 
-/// Grants in the entry of a takeover. Other campaigns get theirs a tick or two after their next score.
+/// The most grants in the entry of a takeover. Other campaigns get theirs a tick or two after their next score.
 pub(super) const GRANTS_MAX: usize = 4_096;
 /// A campaign counts as active for this long after its latest allowance ends. An actor without traffic becomes idle
 /// after the same time.
@@ -51,7 +52,7 @@ impl InterimHolder {
         Arc::ptr_eq(&self.guard.cell, cell)
     }
 
-    /// The campaign's actor holds the cell from now on.
+    /// Leaves the cell to the campaign's actor, without sealing its allowance.
     pub(super) fn hand_over(mut self) {
         self.guard.end_state = None;
     }
@@ -63,12 +64,12 @@ pub(super) struct InterimHolders {
     /// Campaigns whose allowances are requested, with their holders' epochs.
     requested: BTreeMap<u64, u64>,
     holders: BTreeMap<u64, InterimHolder>,
-    /// Campaigns whose actors are to be started, most recently active first. Some may have one already.
+    /// Campaigns whose actors are to be started, most recently active first. Some may have got their actor since.
     queue: VecDeque<u64>,
 }
 
 impl InterimHolders {
-    /// Notes requested allowances.
+    /// Remembers the grants of a takeover until their entry is done. They replace those of an earlier takeover.
     pub(super) fn request(&mut self, grants: &[proto::Grant]) {
         self.requested = grants.iter().map(|grant| (grant.campaign, epoch(grant))).collect();
     }
@@ -90,22 +91,19 @@ impl InterimHolders {
         for grant in grants {
             let key = grant.campaign;
             let epoch = epoch(&grant);
+            // The request was given up, or a later takeover has replaced it.
             if self.requested.get(&key) != Some(&epoch) {
                 unused.push(grant);
                 continue;
             }
             self.requested.remove(&key);
-            let campaign = book.campaign(key).filter(|campaign| campaign.incarnation == grant.incarnation);
-            let allowance = campaign.and_then(|campaign| campaign.open.get(&grant.number));
-            if let Some(allowance) = allowance.filter(|allowance| Some(allowance.holder) == grant.holder)
-                && let Some(cell) = shard.cell(key)
-            {
-                cell.tokens().begin(epoch);
-                cell.tokens().install(Block::new(allowance));
-                let guard = SealGuard { cell, epoch, end_state: Some(HolderState::Failed) };
-                self.holders.insert(key, InterimHolder { guard, allowance: grant.number });
-                self.queue.push_back(key);
-            }
+            let Some(allowance) = allowance_of(&book, &grant) else { continue };
+            let Some(cell) = shard.cell(key) else { continue };
+            cell.tokens().begin(epoch);
+            cell.tokens().install(Block::new(allowance));
+            let guard = SealGuard { cell, epoch, end_state: Some(HolderState::Failed) };
+            self.holders.insert(key, InterimHolder { guard, allowance: grant.number });
+            self.queue.push_back(key);
         }
         unused
     }
@@ -139,7 +137,7 @@ impl InterimHolders {
         self.holders.contains_key(&key)
     }
 
-    /// The holder that the campaign's new actor inherits from.
+    /// Removes a campaign's interim holder, so that its new actor can inherit the allowance.
     pub(super) fn take(&mut self, key: u64) -> Option<InterimHolder> {
         self.holders.remove(&key)
     }
@@ -152,7 +150,7 @@ impl InterimHolders {
         }
     }
 
-    /// Seals all cells; returns the shrinks that give back their unissued tokens.
+    /// Seals all cells, and returns the shrinks that give back their unissued tokens.
     pub(super) fn give_up(&mut self) -> Vec<proto::Shrink> {
         self.requested.clear();
         self.queue.clear();
@@ -160,11 +158,23 @@ impl InterimHolders {
         for mut holder in std::mem::take(&mut self.holders).into_values() {
             holder.guard.end_state = Some(HolderState::Dormant);
             let cell = holder.guard.cell.clone();
+            // Dropping the guard seals the cell, which queues the shrink.
             drop(holder);
             given_up.extend(cell.tokens().take_shrinks());
         }
         given_up
     }
+}
+
+/// The open allowance that a grant has created. There is none if the book has refused the grant.
+fn allowance_of<'a>(book: &'a Book, grant: &proto::Grant) -> Option<&'a Allowance> {
+    let campaign = book.campaign(grant.campaign)?;
+    let allowance = campaign.open.get(&grant.number)?;
+    // After a refusal, the same number may have gone to another holder or to a new campaign of the same name.
+    if campaign.incarnation != grant.incarnation || Some(allowance.holder) != grant.holder {
+        return None;
+    }
+    Some(allowance)
 }
 
 fn epoch(grant: &proto::Grant) -> u64 {
@@ -185,16 +195,16 @@ pub(super) fn give_back(grants: Vec<proto::Grant>) -> Vec<proto::Shrink> {
 
 /// Whether this grant was for an actor on this `node` that ended before it could install the allowance.
 pub(super) fn never_installed(shard: &Shard, node: Holder, grant: &proto::Grant) -> bool {
-    let own = |holder: Holder| (holder.node_id, holder.boot_id) == (node.node_id, node.boot_id);
-    if !grant.holder.is_some_and(own) {
+    let Some(holder) = grant.holder else { return false };
+    if holder.node_id != node.node_id || holder.boot_id != node.boot_id {
         return false;
     }
-    let cell = shard.cell(grant.campaign).filter(|cell| cell.incarnation == grant.incarnation);
-    cell.is_some_and(|cell| cell.tokens().never_installed(epoch(grant), grant.number))
+    let Some(cell) = shard.cell(grant.campaign) else { return false };
+    cell.incarnation == grant.incarnation && cell.tokens().never_installed(holder.cell_epoch, grant.number)
 }
 
-/// Grants for recently active campaigns, most recent first, with new holders. Publishes the weights that their
-/// actors will begin with, too. `skip`: campaigns that need no grant or must not get one.
+/// Plans a grant with a new holder for each recently active campaign, most recent first. It also publishes the weights
+/// with which the cells bid until their actors have started. Campaigns for which `skip` returns true are left out.
 pub(super) fn grants(
     shard: &Shard,
     node: Holder,
@@ -203,10 +213,10 @@ pub(super) fn grants(
     skip: impl Fn(&CampaignState) -> bool,
 ) -> Vec<proto::Grant> {
     let book = shard.book();
-    // Shard time may be ahead of this node's clock: the book counts from the later one.
+    // The book dates a grant by shard time if that is ahead of this node's clock, so the plan does the same.
     let now_ms = now_ms.max(book.shard_time_ms());
     let mut grants = Vec::new();
-    // The loop takes no other lock, and does not take the book's lock again.
+    // The book stays locked during this loop. To avoid a deadlock, nothing in the loop may take a lock.
     for campaign in active(&book, now_ms).into_iter().filter(|campaign| !skip(campaign)).take(GRANTS_MAX) {
         let holder = Holder { cell_epoch: shard.next_epoch(), ..node };
         let today = andante_base::calendar::today(&book, campaign, now_ms);
@@ -223,9 +233,12 @@ pub(super) fn grants(
 fn active(book: &Book, now_ms: u64) -> Vec<&CampaignState> {
     let mut active: Vec<(u64, &CampaignState)> = Vec::new();
     for campaign in book.unpacked().filter(|campaign| campaign.is_eligible(now_ms)) {
-        let latest = [campaign.open.last_key_value(), campaign.closed.last_key_value()];
-        let latest = latest.into_iter().flatten().map(|(_, allowance)| allowance).max_by_key(|a| a.number);
-        if let Some(latest) = latest.filter(|allowance| allowance.issue_until_ms + ACTIVE_MS > now_ms) {
+        let newest_open = campaign.open.values().next_back();
+        let newest_closed = campaign.closed.values().next_back();
+        let Some(latest) = newest_open.into_iter().chain(newest_closed).max_by_key(|allowance| allowance.number) else {
+            continue;
+        };
+        if now_ms < latest.issue_until_ms + ACTIVE_MS {
             active.push((latest.granted_ms, campaign));
         }
     }

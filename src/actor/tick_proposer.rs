@@ -1,8 +1,8 @@
-//! Proposes what a shard's supervisor writes to the log: one entry per tick with all requests of its actors, and
-//! closings.
+//! Writes the requests of a shard's actors to the log, in one entry for each tick. It also proposes the *closings*, which
+//! free the money of expired allowances.
 //!
-//! An entry in flight belongs to a *session*, the time between two changes of leadership. The result of an earlier
-//! session's entry does not allow the next proposal; what it says about grants and shrinks still counts.
+//! A *session* is the time between two changes of leadership. Only one entry of the present session is in flight at a time.
+//! An entry of an earlier session holds up no proposal, but its grants and shrinks are still handled when its result arrives.
 //!
 //! | role | pending requests |
 //! |---|---|
@@ -20,8 +20,9 @@ use andante_base::{
 };
 use andante_campaign::{controller::GRANT_AHEAD_MS, proto};
 use andante_cluster::{
+    ShardId,
     env::Backoff,
-    host::{Host, ProposeError},
+    host::{Applied, Host, ProposeError},
 };
 use andante_machine::mutant;
 use prost::Message;
@@ -34,23 +35,53 @@ use super::{
 };
 use crate::shard::{Role, Shard, batching::WAIT_MAX_MS};
 
-/// Grants per entry; the rest waits for the next one. This and the limits below keep an entry far under its size limit.
+/// The most campaigns with grants in one entry. The others wait for the next one. This and the limits below keep an entry
+/// far under its size limit.
 const GRANTS_PER_ENTRY: usize = 4_096;
-/// Shrinks per entry.
 const SHRINKS_PER_ENTRY: usize = 16_384;
-/// Checkpoints per entry, of some 1.5 KB each.
+/// A checkpoint has about 1.5 KB.
 const CHECKPOINTS_PER_ENTRY: usize = 1_024;
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often a follower sends an entry of shrinks to the leader. After that, the closing returns their money.
 const FORWARD_TRIES: u32 = 3;
-/// After an entry that was not applied.
+/// The pause after an entry that was not applied.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
-/// Removes the first `count` from a map.
+/// Removes the `count` entries with the lowest keys from a map, and returns them.
 fn take_first<K: Ord + Copy, V>(map: &mut BTreeMap<K, V>, count: usize) -> BTreeMap<K, V> {
-    let rest = map.keys().nth(count).copied().map(|later| map.split_off(&later)).unwrap_or_default();
+    let rest = match map.keys().nth(count) {
+        Some(&first_left) => map.split_off(&first_left),
+        None => BTreeMap::new(),
+    };
     std::mem::replace(map, rest)
+}
+
+/// Records the metrics of a tick's entry, and says what became of it.
+fn entry_outcome(
+    result: Result<Applied, ProposeError>,
+    shard: ShardId,
+    shrinks: usize,
+    metrics: &Metrics,
+) -> EntryOutcome {
+    match result {
+        Ok(applied) => {
+            let reply = proto::Reply::decode(applied.reply).expect("the book's own reply decodes");
+            for grant in &reply.grants {
+                metrics.grant(grant.status());
+            }
+            metrics.shrinks.inc_by(shrinks as u64);
+            EntryOutcome::Applied
+        }
+        Err(error) => {
+            tracing::warn!(%shard, %error, "a log entry with grants of allowances was not applied; retrying");
+            match error {
+                ProposeError::Unknown(_) => EntryOutcome::Unknown,
+                ProposeError::Stopping => EntryOutcome::Stopping,
+                _ => EntryOutcome::NotApplied,
+            }
+        }
+    }
 }
 
 /// The requests that wait for the next entry, and what is known of the entries in flight.
@@ -65,22 +96,26 @@ pub(super) struct TickProposer {
     session: u64,
     /// The node is stopping and no longer tries to return tokens.
     given_up: bool,
-    /// The grants of one campaign have consecutive numbers.
+    /// The grants that actors have requested, by campaign. Those of one campaign have consecutive numbers.
     grants: BTreeMap<u64, Vec<proto::Grant>>,
+    /// The grants of a [`takeover`](super::takeover), by campaign.
     interim_grants: BTreeMap<u64, proto::Grant>,
+    /// The key has the campaign, its incarnation and the number of the allowance.
     shrinks: BTreeMap<(u64, u32, u32), proto::Shrink>,
     checkpoints: BTreeMap<u64, proto::Checkpoint>,
-    /// An entry of this session is in flight, with grants for these campaigns' actors.
+    /// While an entry of this session is in flight, this lists the campaigns whose actors have grants in it.
     in_flight: Option<Vec<u64>>,
-    /// Entries in flight, of all sessions.
+    /// The number of entries in flight, including those of earlier sessions.
     unanswered: u32,
     closing_in_flight: bool,
-    /// Entries in a row that were not applied.
+    /// The number of entries in a row that were not applied.
     failures: u32,
-    /// No proposal before this moment of the monotonic clock.
+    /// After a failure, nothing is proposed before this time of the monotonic clock.
     retry_at_ms: u64,
+    /// When the next closing is due, in UTC milliseconds.
     close_due_ms: u64,
-    /// When this node became leader, by the monotonic clock; the grace of closings begins here.
+    /// When this node became leader, by the monotonic clock. A new leader closes nothing during a grace period, so that the
+    /// outcomes which the election has delayed can still bill.
     leads_since_ms: u64,
 }
 
@@ -110,25 +145,25 @@ impl TickProposer {
         }
     }
 
-    /// This node became leader in a new term: begins a session, and the grace of closings. Returns the campaigns whose
-    /// actors wait for an entry of the session before.
+    /// Begins a session because this node has become leader in a new term. Returns the campaigns whose actors still wait for
+    /// an entry of the previous session.
     pub(super) fn lead(&mut self) -> Vec<u64> {
         self.leads_since_ms = self.clock.monotonic_ms();
         self.begin(Role::Leading)
     }
 
-    /// The quorum is lost: nothing is proposed until it is back.
+    /// Stops proposing until [`Self::resume`], because this leader has lost its quorum.
     pub(super) fn isolate(&mut self) {
         self.role = Role::Isolated;
     }
 
-    /// The quorum is back, in the same term.
+    /// Proposes again, because the quorum is back in the same term.
     pub(super) fn resume(&mut self) {
         self.role = Role::Leading;
-        (self.failures, self.retry_at_ms) = (0, 0);
+        self.forget_failures();
     }
 
-    /// Another node leads.
+    /// Begins a session in which another node leads. Only the shrinks are kept, because the new leader needs them too.
     pub(super) fn follow(&mut self) {
         self.begin(Role::Following);
         self.shard.set_time_ahead(false);
@@ -136,11 +171,17 @@ impl TickProposer {
         self.checkpoints.clear();
     }
 
+    fn forget_failures(&mut self) {
+        self.failures = 0;
+        self.retry_at_ms = 0;
+    }
+
+    /// Begins a session. Returns the campaigns with grants in the previous session's entry, if that is still in flight.
     fn begin(&mut self, role: Role) -> Vec<u64> {
         self.role = role;
         self.session += 1;
         self.closing_in_flight = false;
-        (self.failures, self.retry_at_ms) = (0, 0);
+        self.forget_failures();
         self.interim_grants.clear();
         self.in_flight.take().unwrap_or_default()
     }
@@ -153,7 +194,6 @@ impl TickProposer {
         self.checkpoints.clear();
     }
 
-    /// Adds grants for interim holders.
     pub(super) fn add_interim_grants(&mut self, grants: Vec<proto::Grant>) {
         self.interim_grants.extend(grants.into_iter().map(|grant| (grant.campaign, grant)));
     }
@@ -170,8 +210,11 @@ impl TickProposer {
     }
 
     pub(super) fn add_shrinks(&mut self, shrinks: Vec<proto::Shrink>) {
-        if !self.given_up {
-            self.shrinks.extend(shrinks.into_iter().map(|s| ((s.campaign, s.incarnation, s.number), s)));
+        if self.given_up {
+            return;
+        }
+        for shrink in shrinks {
+            self.shrinks.insert((shrink.campaign, shrink.incarnation, shrink.number), shrink);
         }
     }
 
@@ -181,43 +224,80 @@ impl TickProposer {
         }
     }
 
-    /// Whether all shrinks and checkpoints are applied.
+    /// Whether all shrinks and checkpoints were applied or given up, so that the node can stop.
     pub(super) fn is_settled(&self) -> bool {
-        self.given_up || self.unanswered == 0 && self.shrinks.is_empty() && self.checkpoints.is_empty()
+        self.given_up || (self.unanswered == 0 && self.shrinks.is_empty() && self.checkpoints.is_empty())
     }
 
-    /// When the next tick is due even without traffic.
+    fn has_grants(&self) -> bool {
+        !self.grants.is_empty() || !self.interim_grants.is_empty()
+    }
+
+    /// When the next tick is due even without traffic. It is 0 if a leader has grants or shrinks to propose.
     pub(super) fn due_ms(&self) -> u64 {
-        let pending = !(self.grants.is_empty() && self.interim_grants.is_empty() && self.shrinks.is_empty());
-        let pending = if pending && self.role == Role::Leading { 0 } else { u64::MAX };
-        self.close_due_ms.min(pending)
+        let has_requests = self.has_grants() || !self.shrinks.is_empty();
+        if has_requests && self.role == Role::Leading { 0 } else { self.close_due_ms }
     }
 
-    /// Proposes all pending requests as one entry, in id order, unless one is in flight.
+    /// Proposes the pending requests as one entry, unless an entry is in flight. The supervisor gets the result as a message.
     pub(super) fn maybe_propose(&mut self, supervisor: &ActorRef<ShardMessage>) {
-        // A full disk stops grants, because each one causes further entries. So does a clock that could date placements
-        // into a final statement. Shrinks and deletions still go through.
-        let grants_per_entry = if self.host.disk_full() || self.clock.is_far_behind() { 0 } else { GRANTS_PER_ENTRY };
-        let no_grants = grants_per_entry == 0 || self.grants.is_empty() && self.interim_grants.is_empty();
-        let nothing = no_grants && self.shrinks.is_empty() && self.checkpoints.is_empty();
-        let pause = self.clock.monotonic_ms() < self.retry_at_ms;
-        if self.in_flight.is_some() || nothing || pause || self.role == Role::Isolated {
+        // A full disk stops grants, because each one causes further entries. So does a clock that is far behind, because
+        // its placements could fall into a month whose statement is final. Shrinks and checkpoints still go through.
+        let may_grant = !self.host.disk_full() && !self.clock.is_far_behind();
+        let has_requests = (may_grant && self.has_grants()) || !self.shrinks.is_empty() || !self.checkpoints.is_empty();
+        let is_pausing = self.clock.monotonic_ms() < self.retry_at_ms;
+        if self.in_flight.is_some() || !has_requests || is_pausing || self.role == Role::Isolated {
             return;
         }
-        let mut grants = take_first(&mut self.grants, grants_per_entry);
-        let interim_grants = take_first(&mut self.interim_grants, grants_per_entry);
-        let requested: Vec<_> = grants.values().flatten().copied().collect();
-        self.in_flight = Some(grants.keys().copied().collect());
-        self.unanswered += 1;
-        grants.extend(interim_grants.iter().map(|(key, grant)| (*key, vec![*grant])));
+
+        let grants_max = if may_grant { GRANTS_PER_ENTRY } else { 0 };
+        let mut by_campaign = take_first(&mut self.grants, grants_max);
+        let grants: Vec<_> = by_campaign.values().flatten().copied().collect();
+        let interim_grants: Vec<_> = take_first(&mut self.interim_grants, grants_max).into_values().collect();
         let shrinks: Vec<_> = take_first(&mut self.shrinks, SHRINKS_PER_ENTRY).into_values().collect();
+        let checkpoints = take_first(&mut self.checkpoints, CHECKPOINTS_PER_ENTRY).into_values().collect();
+        self.in_flight = Some(by_campaign.keys().copied().collect());
+        self.unanswered += 1;
+        // The entry lists both kinds of grants together, in the order of the campaigns' keys.
+        for grant in &interim_grants {
+            by_campaign.insert(grant.campaign, vec![*grant]);
+        }
+        let command = self.tick_command(by_campaign.into_values().flatten().collect(), shrinks.clone(), checkpoints);
+
+        let host = self.host.clone();
+        let shard = self.shard.id;
+        let metrics = self.metrics.clone();
+        let supervisor = supervisor.clone();
+        let session = self.session;
+        let leading = self.role == Role::Leading;
+        self.host.tasks().finite("propose_tick", async move {
+            let deadline = Instant::now() + ENTRY_TIMEOUT;
+            // A leader's entry must fail if it no longer leads. Only a follower's shrinks are forwarded to another node.
+            let proposed = if leading {
+                host.propose(shard, command.into(), deadline).await
+            } else {
+                host.submit(shard, command.into(), deadline).await
+            };
+            let outcome = entry_outcome(proposed, shard, shrinks.len(), &metrics);
+            let result = EntryResult { session, outcome, grants, interim_grants, shrinks };
+            // An error means that the supervisor has ended.
+            drop(supervisor.send_message(ShardMessage::EntryDone(result)));
+        });
+    }
+
+    /// Encodes the command of an entry. Its flags turn on the rules that the commands of older releases did not have.
+    fn tick_command(
+        &self,
+        grants: Vec<proto::Grant>,
+        shrinks: Vec<proto::Shrink>,
+        checkpoints: Vec<proto::Checkpoint>,
+    ) -> Vec<u8> {
         let level = feature::level(&self.host.directory().borrow());
-        let checkpoints = take_first(&mut self.checkpoints, CHECKPOINTS_PER_ENTRY).into_values();
         let tick = proto::Tick {
             now_ms: self.clock.now_ms(),
-            shrinks: shrinks.clone(),
-            grants: grants.into_values().flatten().collect(),
-            checkpoints: checkpoints.collect(),
+            shrinks,
+            grants,
+            checkpoints,
             freezes_terms: true,
             keeps_terms: true,
             follows_late_reports: true,
@@ -227,45 +307,11 @@ impl TickProposer {
             ahead_ms: GRANT_AHEAD_MS,
             life_max_ms: self.settings.allowance_life_max_ms,
         };
-        let host = self.host.clone();
-        let shard = self.shard.id;
-        let metrics = self.metrics.clone();
-        let supervisor = supervisor.clone();
-        let session = self.session;
-        let leading = self.role == Role::Leading;
-        let command = proto::Command { kind: Some(proto::command::Kind::Tick(tick)) }.encode_to_vec();
-        self.host.tasks().finite("propose_tick", async move {
-            let deadline = Instant::now() + ENTRY_TIMEOUT;
-            let result = if leading {
-                host.propose(shard, command.into(), deadline).await
-            } else {
-                host.submit(shard, command.into(), deadline).await
-            };
-            let outcome = match result {
-                Ok(applied) => {
-                    let reply = proto::Reply::decode(applied.reply).expect("the book's own reply decodes");
-                    reply.grants.iter().for_each(|grant| metrics.grant(grant.status()));
-                    metrics.shrinks.inc_by(shrinks.len() as u64);
-                    EntryOutcome::Applied
-                }
-                Err(error) => {
-                    tracing::warn!(%shard, %error, "a log entry with grants of allowances was not applied; retrying");
-                    match error {
-                        ProposeError::Unknown(_) => EntryOutcome::Unknown,
-                        ProposeError::Stopping => EntryOutcome::Stopping,
-                        _ => EntryOutcome::NotApplied,
-                    }
-                }
-            };
-            let interim_grants = interim_grants.into_values().collect();
-            let result = EntryResult { session, outcome, grants: requested, interim_grants, shrinks };
-            // An error means that the supervisor ended.
-            drop(supervisor.send_message(ShardMessage::EntryDone(result)));
-        });
+        proto::Command { kind: Some(proto::command::Kind::Tick(tick)) }.encode_to_vec()
     }
 
-    /// An entry is done. Returns whether it belongs to this session. Shrinks are idempotent: they are proposed again
-    /// unless they were surely applied.
+    /// Handles the result of an entry, and returns whether the entry belongs to this session. A repeated shrink changes
+    /// nothing, so the shrinks are proposed again unless they were certainly applied.
     pub(super) fn entry_done(
         &mut self,
         supervisor: &ActorRef<ShardMessage>,
@@ -280,7 +326,7 @@ impl TickProposer {
         }
         if outcome == EntryOutcome::Applied {
             if current {
-                (self.failures, self.retry_at_ms) = (0, 0);
+                self.forget_failures();
             }
             return current;
         }
@@ -300,30 +346,32 @@ impl TickProposer {
         current
     }
 
-    /// Proposes a closing if one is due, the grace is over, the clock is trusted and the cluster's settings are
-    /// confirmed. The command carries the settings: all replicas close by the same ones.
+    /// Proposes a closing if one is due. The command carries the settings, so that all replicas close by the same ones.
     ///
     /// The leader closes each allowance later by the longest time that a node holds a patient report. A report that
     /// arrives just before its token expires therefore still bills.
     pub(super) fn maybe_close(&mut self, supervisor: &ActorRef<ShardMessage>, now_ms: u64) {
         let purge_after_ms = self.settings.purge_after_ms.saturating_add(self.clock.unverified_ms());
-        // Read before the settings, because a change of settings is marked after it.
-        let dirty = self.shard.take_due_dirty();
-        let settings = self.cluster_settings.get();
-        let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, .. } = settings;
-        if dirty {
+        // A change of the settings sets this flag afterwards. Taking the flag first therefore never misses a change.
+        let is_due_outdated = self.shard.take_due_dirty();
+        let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, .. } = self.cluster_settings.get();
+        if is_due_outdated {
             let book = self.shard.book();
-            let due_ms = book.next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms);
-            // Only closings move shard time, which the digests follow. A shard that delivers gets one in each period.
-            let digest_ms =
-                (book.totals().open_micros > 0).then(|| self.shard.digests.next_period_ms(book.shard_time_ms()));
-            self.close_due_ms =
-                due_ms.into_iter().chain(digest_ms).min().unwrap_or(u64::MAX).saturating_add(WAIT_MAX_MS);
+            let mut due_ms =
+                book.next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms).unwrap_or(u64::MAX);
+            // Replicas compare their digests once in each period of shard time, and only a closing advances that time. A
+            // shard with reserved money therefore gets a closing in every period.
+            if book.totals().open_micros > 0 {
+                due_ms = due_ms.min(self.shard.digests.next_period_ms(book.shard_time_ms()));
+            }
+            self.close_due_ms = due_ms.saturating_add(WAIT_MAX_MS);
         }
         let leads_for_ms = self.clock.monotonic_ms().saturating_sub(self.leads_since_ms);
-        let quiet = self.role != Role::Leading || leads_for_ms < close_grace_ms && !mutant!(GraceSkipped);
-        let trusted = self.clock_trusted(now_ms, skew_margin_ms) && self.cluster_settings.confirmed();
-        if self.closing_in_flight || quiet || now_ms < self.close_due_ms || !trusted {
+        let is_in_grace = leads_for_ms < close_grace_ms && !mutant!(GraceSkipped);
+        // A wrong clock or an outdated margin could close an allowance whose tokens have not expired yet.
+        let is_safe = self.clock_trusted(now_ms, skew_margin_ms) && self.cluster_settings.confirmed();
+        if self.role != Role::Leading || is_in_grace || !is_safe || self.closing_in_flight || now_ms < self.close_due_ms
+        {
             return;
         }
         self.closing_in_flight = true;
@@ -349,12 +397,14 @@ impl TickProposer {
         });
     }
 
-    /// A closing is done.
+    /// Allows the next closing, unless the one that has ended belongs to an earlier session.
     pub(super) fn closed(&mut self, session: u64) {
-        self.closing_in_flight &= session != self.session;
+        if session == self.session {
+            self.closing_in_flight = false;
+        }
     }
 
-    /// Whether the node's clock is trusted and shard time is not ahead of it.
+    /// Whether the node's clock is trusted and shard time is not ahead of it. It also records in the shard whether it is ahead.
     fn clock_trusted(&self, now_ms: u64, skew_margin_ms: u64) -> bool {
         let ahead = self.shard.book().shard_time_ms() > now_ms + skew_margin_ms;
         self.shard.set_time_ahead(ahead);

@@ -1,4 +1,5 @@
-//! Takes outcomes to the leader of their shard. Patient ones first wait in the [`Collector`].
+//! Takes outcomes to the leader of their shard. The outcomes of a patient report, whose caller allows a delay, first wait
+//! in the [`Collector`].
 
 mod collector;
 mod settler;

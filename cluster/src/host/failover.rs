@@ -11,16 +11,18 @@ use tokio::time::sleep;
 use super::{group::Group, shared::Shared};
 use crate::{NodeId, raft::config::LEASE};
 
-/// Delay between the candidacies of two voters, so that they do not split the votes; about as long as an election takes
+/// The delay between the candidacies of two voters, so that they do not split the votes. An election takes about this long
 /// on a busy machine.
 const STAGGER: Duration = Duration::from_millis(150);
-/// Margin after the lease of the last heartbeat: another voter may have received it a little later.
+/// A candidate waits this long beyond the old leader's lease, because another voter may have got the last heartbeat later.
 const AFTER_LEASE: Duration = Duration::from_millis(20);
-/// Attempts of one voter.
+/// How often a voter stands for election during its turn.
 const TRIES: u32 = 3;
 
-/// The connection to a node broke: starts an election in each group that it led, once its lease is over. A pre-vote
-/// makes sure that the other voters lost it, too; if the election fails, the usual timeout follows.
+/// Schedules an election in each group that `node` led, because the connection to it has broken.
+///
+/// The election begins with a pre-vote, which fails if the other voters still reach the leader. If no leader is elected
+/// here, Raft's ordinary election timeout still applies.
 pub(super) fn leader_lost(shared: &Arc<Shared>, node: NodeId) {
     for group in shared.groups.all() {
         group.log.give_up_successor(node);
@@ -30,30 +32,38 @@ pub(super) fn leader_lost(shared: &Arc<Shared>, node: NodeId) {
     }
 }
 
-/// The number of voters whose turn comes before this node's in a group that `lost` leads. Different groups begin with
-/// different voters, so that the leaders are spread. `None`: `lost` does not lead it, or this node does not vote.
+/// The number of voters that stand for election before this node. Returns `None` if `lost` does not lead the group, or if
+/// this node is no voter.
 fn rank(group: &Group, me: NodeId, lost: NodeId) -> Option<u32> {
     let metrics = group.raft.server_metrics();
     let metrics = metrics.borrow_watched();
     if metrics.current_leader != Some(lost) {
         return None;
     }
-    let voters: Vec<NodeId> = metrics.membership_config.voter_ids().filter(|voter| *voter != lost).collect();
-    let place = voters.iter().position(|voter| *voter == me)?;
-    let count = voters.len();
-    Some(((place + count - group.id().0 as usize % count) % count) as u32)
+    let mut voters: Vec<NodeId> = metrics.membership_config.voter_ids().filter(|voter| *voter != lost).collect();
+    // Each group begins with a different voter, so that the new leaders are spread over the nodes.
+    let first = group.id().0 as usize % voters.len().max(1);
+    voters.rotate_left(first);
+    let rank = voters.iter().position(|voter| *voter == me)?;
+    Some(rank as u32)
 }
 
+/// Waits for this node's turn, and then starts elections until the group has moved on from its `lost` leader.
 async fn stand_for_election(group: Weak<Group>, lost: NodeId, after: Duration) {
     sleep(after).await;
     for _ in 0..TRIES {
         let Some(group) = group.upgrade() else { return };
-        // Another voter may have started an election, or the node may be back.
-        let still_lost = group.raft.server_metrics().borrow_watched().vote.leader_id.node_id == lost;
-        // Refused during the lease: then the node is alive. A stopped group needs no leader.
-        if !still_lost || !group.may_vote() || group.raft.trigger().elect(true).await.is_err() {
+        // If this replica's vote has changed, an election has already begun.
+        let voted_for = group.raft.server_metrics().borrow_watched().vote.leader_id.node_id;
+        if voted_for != lost || !group.may_vote() {
             return;
         }
+        // No election begins while the lease lasts, because the leader is then alive. The call fails only in a stopped group.
+        let with_pre_vote = true;
+        if group.raft.trigger().elect(with_pre_vote).await.is_err() {
+            return;
+        }
+        // The task must not keep a removed group alive while it sleeps.
         drop(group);
         sleep(STAGGER / TRIES).await;
     }

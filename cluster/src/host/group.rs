@@ -41,10 +41,10 @@ use crate::{
 pub const MAX_COMMAND_BYTES: usize = 8 << 20;
 /// Proposals of one group in flight: as many as one batch of the log holds.
 pub const MAX_IN_FLIGHT: usize = 4_096;
-/// A replica on an unfit node lets the others stand for election first, for this time.
+/// A replica on an unfit node waits this long before it stands for election, so that a fit one can win first.
 const DEFERRED_FOR: Duration = Duration::from_secs(2);
-/// If it has not wanted to stand for this time, its next wish belongs to a new election.
-const WISH_LASTS: Duration = Duration::from_secs(10);
+/// If such a replica has not tried to stand for this long, its next attempt belongs to a new election and waits again.
+const NEW_ELECTION_AFTER: Duration = Duration::from_secs(10);
 
 /// A command was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +53,13 @@ pub struct Applied {
     pub index: u64,
     /// The machine's reply.
     pub reply: Bytes,
+}
+
+/// When a replica on an unfit node first and last tried to stand in the present election.
+#[derive(Clone, Copy)]
+struct Deferral {
+    first: Instant,
+    last: Instant,
 }
 
 /// One running group of this node.
@@ -65,8 +72,7 @@ pub(crate) struct Group {
     pub(crate) opening: Arc<()>,
     probes: Probes,
     eligibility: Eligibility,
-    /// When the replica first and last wanted to stand in the present election, although its node is unfit.
-    deferred: parking_lot::Mutex<Option<(Instant, Instant)>>,
+    deferred: parking_lot::Mutex<Option<Deferral>>,
     admission: Arc<Semaphore>,
     gate: Arc<Gate>,
     leadership_task: tokio::sync::Mutex<JoinHandle<()>>,
@@ -114,13 +120,16 @@ impl Group {
         self.eligibility.is_granted(&self.raft.server_metrics().borrow_watched().membership_config)
     }
 
-    /// Notes that the replica wants to stand although its node is unfit, and returns whether the others have had their
-    /// chance.
+    /// Records that this replica tries to stand for election although its node is unfit. Returns whether it has waited long
+    /// enough for the other replicas.
     pub(crate) fn has_deferred(&self) -> bool {
         let mut deferred = self.deferred.lock();
         let now = Instant::now();
-        let first = deferred.filter(|(_, last)| now - *last < WISH_LASTS).map_or(now, |(first, _)| first);
-        *deferred = Some((first, now));
+        let first = match *deferred {
+            Some(Deferral { first, last }) if now - last < NEW_ELECTION_AFTER => first,
+            _ => now,
+        };
+        *deferred = Some(Deferral { first, last: now });
         now - first >= DEFERRED_FOR
     }
 

@@ -14,11 +14,11 @@ use crate::{
     raft::{config::LEASE, types::Vote},
 };
 
-/// Time to transfer all leaderships; groups that are left elect a leader by themselves.
+/// The time for transferring all leaderships. The groups that are left after it elect their leaders themselves.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time between two checks which groups this node still leads.
+/// How often a hand-over checks its progress.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// A successor that is further behind would block writes until it has caught up.
+/// The most log entries that a successor may lack. Writes are blocked until it has caught up.
 const MAX_LAG: u64 = 1_000;
 /// A failover waits for three writes in turn: the candidate's vote, the votes of the others, and the first entry.
 const WRITES_OF_A_FAILOVER: u32 = 3;
@@ -28,18 +28,14 @@ const WRITES_OF_A_FAILOVER: u32 = 3;
 pub(super) async fn hand_over(shared: &Arc<Shared>) -> usize {
     shared.leaders.set_leaving(shared.node_id, true);
     shared.peers.notify_leads();
-    let led = || -> Vec<_> {
-        let groups = shared.groups.all().into_iter();
-        groups.filter(|group| leads(group) && has_others(group, shared)).collect()
-    };
     let handed_over = async {
         loop {
-            let groups = led();
+            let groups = groups_to_hand_over(shared);
             join_all(groups.iter().map(|group| hand_over_group(shared, group))).await;
-            // Transfers to this node that have begun complete meanwhile, and a new leader learns how far its followers
-            // are.
+            // A transfer to this node may already be under way, so the node is done only if it still leads nothing after a
+            // pause. If it has just become a leader, the pause also lets it learn how far its followers are.
             sleep(CHECK_EVERY).await;
-            if groups.is_empty() && led().is_empty() {
+            if groups.is_empty() && groups_to_hand_over(shared).is_empty() {
                 return;
             }
         }
@@ -47,12 +43,17 @@ pub(super) async fn hand_over(shared: &Arc<Shared>) -> usize {
     if timeout(HAND_OVER_TIMEOUT, handed_over).await.is_ok() {
         return 0;
     }
-    let left = led().len();
+    let left = groups_to_hand_over(shared).len();
     tracing::warn!(left, "leaderships could not be transferred; the remaining voters elect leaders");
     left
 }
 
-/// Whether a group has voters elsewhere that stay: nodes that are stopped together do not wait for each other.
+/// The groups that this node leads and that another node could take over.
+fn groups_to_hand_over(shared: &Shared) -> Vec<Arc<Group>> {
+    shared.groups.all().into_iter().filter(|group| leads(group) && has_others(group, shared)).collect()
+}
+
+/// Whether a group has a voter on another node that is not leaving. Nodes that stop together must not wait for each other.
 fn has_others(group: &Group, shared: &Shared) -> bool {
     let stays = |voter: NodeId| voter != shared.node_id && !shared.leaders.is_leaving(voter);
     group.raft.server_metrics().borrow_watched().membership_config.voter_ids().any(stays)
@@ -62,50 +63,57 @@ pub(super) fn leads(group: &Group) -> bool {
     group.raft.server_metrics().borrow_watched().state == ServerState::Leader
 }
 
-/// The voters that can take over now: heard within the lease, caught up, undamaged and not leaving themselves. Those on
-/// unfit nodes come last.
+/// The voters that can take over a group now, with the best one first.
 pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let metrics = group.raft.metrics().borrow_watched().clone();
     let last_replies = metrics.heartbeat.unwrap_or_default();
     let matched = metrics.replication.unwrap_or_default();
-    let stored = |voter: &NodeId| matched.get(voter).and_then(Option::as_ref).map_or(0, |id| id.index);
-    let last = metrics.last_log_index.unwrap_or(0);
-    let voters = metrics.committed_membership_config.voter_ids();
-    let voters = voters.filter(|voter| *voter != shared.node_id && !shared.leaders.is_leaving(*voter));
-    let able = voters
-        .filter(|voter| shared.away(*voter).is_none() && !shared.vitals.differs(*voter, group.id()))
-        .filter(|voter| matches!(last_replies.get(voter), Some(Some(at)) if at.elapsed() < LEASE))
-        .filter(|voter| stored(voter) + MAX_LAG >= last)
-        .map(|node| Successor {
-            node,
-            stored: stored(&node),
-            is_unfit: shared.unfit(node).is_some(),
-            is_slow: !allowance_of(shared, node).is_zero(),
-        });
-    best_first(group.id(), able.collect())
+    let last_index = metrics.last_log_index.unwrap_or(0);
+    let mut able = Vec::new();
+    for node in metrics.committed_membership_config.voter_ids() {
+        if node == shared.node_id || shared.leaders.is_leaving(node) || shared.away(node).is_some() {
+            continue;
+        }
+        // A replica whose data differs from that of the majority must not lead.
+        if shared.vitals.differs(node, group.id()) {
+            continue;
+        }
+        let is_answering = matches!(last_replies.get(&node), Some(Some(at)) if at.elapsed() < LEASE);
+        let stored = matched.get(&node).and_then(Option::as_ref).map_or(0, |id| id.index);
+        if !is_answering || stored + MAX_LAG < last_index {
+            continue;
+        }
+        let is_unfit = shared.unfit(node).is_some();
+        let is_slow = !extra_write_time(shared, node).is_zero();
+        able.push(Successor { node, stored, is_unfit, is_slow });
+    }
+    best_first(group.id(), able)
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Successor {
     node: NodeId,
-    /// The last log entry that it has stored.
+    /// The index of the last log entry that the node has stored.
     stored: u64,
     is_unfit: bool,
+    /// Whether the node's disk is slow.
     is_slow: bool,
 }
 
+/// Orders the possible successors. Unfit nodes come last, and before them those that are behind and have slow disks.
 fn best_first(group: GroupId, mut able: Vec<Successor>) -> Vec<NodeId> {
     able.sort_by_key(|successor| successor.node);
     // Groups start with different voters, so that the leaderships are spread.
     let first = group.0 as usize % able.len().max(1);
     able.rotate_left(first);
-    // A successor stands only once it has stored the whole log. On a slow disk, that can use up the time of its transfer,
-    // and it would then compete with the next successor.
+    // A successor stands for election only once it has stored the whole log. On a slow disk, its transfer can time out
+    // before that, and it would then compete with the next successor. The sort is stable, so equals keep their turns.
     let furthest = able.iter().map(|successor| successor.stored).max().unwrap_or(0);
     able.sort_by_key(|successor| (successor.is_unfit, successor.is_slow && successor.stored < furthest));
     able.iter().map(|successor| successor.node).collect()
 }
 
+/// Tries one successor after the other, until this node no longer leads the group.
 async fn hand_over_group(shared: &Shared, group: &Group) {
     for successor in successors(shared, group) {
         if !leads(group) || transfer(shared, group, successor).await {
@@ -116,7 +124,7 @@ async fn hand_over_group(shared: &Shared, group: &Group) {
 
 /// How much longer than usual a write may take on a node. A node that has just started has not measured its disk yet,
 /// which then counts as the slowest one.
-fn allowance_of(shared: &Shared, node: NodeId) -> Duration {
+fn extra_write_time(shared: &Shared, node: NodeId) -> Duration {
     let sync = shared.vitals.sync_time(node);
     if sync.is_zero() { shared.write_allowance() } else { write_allowance(sync) }
 }
@@ -132,41 +140,58 @@ pub(super) fn is_too_soon(
     successor: NodeId,
     led_for: Option<Duration>,
 ) -> bool {
-    let failover = WRITES_OF_A_FAILOVER * allowance_of(shared, successor);
-    let link_changes = directory.nodes.keys().filter_map(|node| Some(shared.leaders.reachable(*node)?.1));
-    link_changes.chain(led_for).any(|ago| ago < failover) && shared.unfit(shared.node_id).is_none()
+    if shared.unfit(shared.node_id).is_some() {
+        return false;
+    }
+    let failover_time = WRITES_OF_A_FAILOVER * extra_write_time(shared, successor);
+    for node in directory.nodes.keys() {
+        if let Some((_, link_changed_ago)) = shared.leaders.reachable(*node)
+            && link_changed_ago < failover_time
+        {
+            return true;
+        }
+    }
+    led_for.is_some_and(|led_for| led_for < failover_time)
 }
 
 /// Delays other elections so that the successor has time to write its log and its vote to disk. Returns the delay.
 pub(super) fn await_successor(shared: &Shared, group: &Group, leader: &Vote, successor: NodeId) -> Duration {
-    let allowance = allowance_of(shared, successor);
-    group.log.await_successor(leader, successor, allowance);
-    allowance
+    let delay = extra_write_time(shared, successor);
+    group.log.await_successor(leader, successor, delay);
+    delay
 }
 
 /// Transfers a leadership, and returns whether this replica has voted for the successor.
 pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) -> bool {
     let mut metrics = group.raft.server_metrics();
     let vote = metrics.borrow_watched().vote;
-    let allowance = await_successor(shared, group, &vote, successor);
+    let extra_time = await_successor(shared, group, &vote, successor);
     if group.raft.trigger().transfer_leader(successor).await.is_err() {
         return false;
     }
-    let handed_over = async { while metrics.borrow_watched().vote == vote && metrics.changed().await.is_ok() {} };
-    let given_up = async {
+    let vote_changed = async {
+        while metrics.borrow_watched().vote == vote {
+            if metrics.changed().await.is_err() {
+                // The group has stopped.
+                return;
+            }
+        }
+    };
+    let timed_out = async {
         sleep(TAKE_OVER_WITHIN).await;
+        // On slow disks, an election that has begun gets the time for two more writes. First the successor stores its vote,
+        // and then this node does.
         let election = async {
             while group.log.is_electing() {
                 sleep(CHECK_EVERY).await;
             }
         };
-        // The successor stores its vote, and then this node does.
-        let _is_late = timeout(2 * allowance, election).await.is_err();
+        let _is_late = timeout(2 * extra_time, election).await.is_err();
     };
     tokio::select! {
         biased;
-        () = handed_over => {}
-        () = given_up => {}
+        () = vote_changed => {}
+        () = timed_out => {}
     }
     metrics.borrow_watched().vote.leader_id.node_id == successor
 }

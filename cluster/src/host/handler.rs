@@ -64,20 +64,22 @@ impl PeerHandler for Handler {
     }
 
     fn await_successor(&self, id: GroupId, leader: &Vote, successor: NodeId) -> Duration {
-        let here = self.shared().and_then(|shared| Some((shared.groups.get(id)?, shared)));
-        here.map_or(Duration::ZERO, |(group, shared)| hand_over::await_successor(&shared, &group, leader, successor))
+        let Some(shared) = self.shared() else { return Duration::ZERO };
+        let Some(group) = shared.groups.get(id) else { return Duration::ZERO };
+        hand_over::await_successor(&shared, &group, leader, successor)
     }
 
     fn stands(&self, id: GroupId) -> bool {
-        let Some((group, shared)) = self.shared().and_then(|shared| Some((shared.groups.get(id)?, shared))) else {
-            return false;
-        };
-        // A leader stands again after a failed transfer, which would only cost a second election if its node is stopping.
+        let Some(shared) = self.shared() else { return false };
+        let Some(group) = shared.groups.get(id) else { return false };
+        // openraft lets a leader stand again after a failed transfer. If its node is stopping, winning would only make a
+        // second election necessary.
         let is_handing_over = shared.leaders.is_leaving(shared.node_id) && hand_over::leads(&group);
-        !group.log.is_electing()
-            && !is_handing_over
-            && !self.differs(id)
-            && (shared.unfit(shared.node_id).is_none() || group.has_deferred())
+        if group.log.is_electing() || is_handing_over || self.differs(id) {
+            return false;
+        }
+        // An unfit node stands only if no other replica has won for a while.
+        shared.unfit(shared.node_id).is_none() || group.has_deferred()
     }
 
     fn differs(&self, group: GroupId) -> bool {

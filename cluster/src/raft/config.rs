@@ -12,15 +12,15 @@ pub const HEARTBEAT: Duration = Duration::from_millis(300);
 /// another one. It lasts three heartbeats, so that a lost frame or a busy moment causes no election. This is also
 /// openraft's longest election timeout.
 pub const LEASE: Duration = Duration::from_millis(900);
-/// Shortest election timeout. A follower starts an election [`LEASE`] plus a timeout between this and [`LEASE`] after
-/// the leader's last message; the host triggers it earlier when the leader's connection breaks.
+/// The shortest election timeout. After the leader's last message, a follower waits for the [`LEASE`], and then for a random
+/// time between this and the lease. The host starts the election earlier if the leader's connection breaks.
 pub const ELECTION_MIN: Duration = Duration::from_millis(550);
 /// The longest wait for a vote. The voter first stores it, which takes three syncs. A late vote still counts, and the
 /// candidate is free to begin another round meanwhile.
 pub const VOTE_WAIT: Duration = Duration::from_secs(30);
 /// A leader without a quorum stops sending for this long, so that its followers elect another one. Without this, a
-/// one-way partition leaves a group without a usable leader for ever. A little longer than its followers need for an
-/// election (the lease and the longest timeout).
+/// one-way partition leaves a group without a usable leader for ever. The time is a little longer than the lease
+/// and the longest election timeout together.
 const QUORUM_LOSS_PROBE_MS: u64 = 2_200;
 /// Timeout for sending and installing a snapshot: enough for a large shard at the lowest rate of an operation. The
 /// transport ends a transfer without progress much earlier.

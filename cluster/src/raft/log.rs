@@ -99,7 +99,7 @@ struct Ids {
     last: Option<LogId>,
     /// Whether a vote is being stored.
     is_voting: bool,
-    /// When the election of the latest vote has had its time.
+    /// The time by which the election of the latest vote should be decided. This replica begins no other one before it.
     elected_by: Option<Instant>,
     /// The successor in a transfer of the leadership, and until when other elections wait for it.
     successor_due: Option<(NodeId, Instant)>,
@@ -165,14 +165,17 @@ impl GroupLog {
     /// could send anything. The wait therefore begins when the vote is durable, and grows by the time that this took.
     pub(crate) fn is_electing(&self) -> bool {
         let ids = self.0.ids.lock();
-        let successor_due = ids.successor_due.map(|(_, due)| due);
-        ids.is_voting || ids.elected_by.max(successor_due).is_some_and(|until| Instant::now() < until)
+        let now = Instant::now();
+        let awaits_winner = ids.elected_by.is_some_and(|until| now < until);
+        let awaits_successor = ids.successor_due.is_some_and(|(_, until)| now < until);
+        ids.is_voting || awaits_winner || awaits_successor
     }
 
     /// Delays other elections during a transfer of the leadership, for `time` or until this replica's next vote. Without
     /// the delay, another voter could win while the successor still writes its log and its vote to disk.
     pub(crate) fn await_successor(&self, leader: &Vote, successor: NodeId, time: Duration) {
         let mut ids = self.0.ids.lock();
+        // Only the leader that this replica follows can delay its elections.
         if ids.vote.is_some_and(|own| own.leader_id == leader.leader_id) {
             ids.successor_due = Some((successor, Instant::now() + time));
         }
@@ -182,7 +185,10 @@ impl GroupLog {
     pub(crate) fn give_up_successor(&self, lost: NodeId) {
         let mut ids = self.0.ids.lock();
         let was_leader = ids.vote.is_some_and(|vote| vote.leader_id.node_id == lost);
-        ids.successor_due.take_if(|(successor, _)| was_leader || *successor == lost);
+        let was_successor = ids.successor_due.is_some_and(|(successor, _)| successor == lost);
+        if was_leader || was_successor {
+            ids.successor_due = None;
+        }
     }
 
     /// Whether a vote or an entry is waiting for the disk.
@@ -274,13 +280,14 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         let begun = Instant::now();
         {
             let mut ids = self.0.ids.lock();
-            // That the candidate has won need not survive a restart, because no leader resumes without a new election.
-            // Storing it would double the time of an election.
+            // openraft saves a vote again when its candidate has won. That fact need not survive a restart, because no leader
+            // resumes without a new election, and a second write would double the time of an election.
             if ids.vote.is_some_and(|stored| stored.leader_id == vote.leader_id) || mutant!(VoteNotPersisted) {
                 ids.vote = Some(*vote);
                 return Ok(());
             }
-            (ids.is_voting, ids.successor_due) = (true, None);
+            ids.is_voting = true;
+            ids.successor_due = None;
         }
         let (tx, rx) = oneshot::channel();
         let done = Box::new(move |result| drop(tx.send(result)));
@@ -291,7 +298,11 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         result.inspect_err(|e| self.0.fatal.fail(format_args!("vote of {} is not durable: {e}", self.0.group)))?;
         let mut ids = self.0.ids.lock();
         let now = Instant::now();
-        (ids.vote, ids.is_voting, ids.elected_by) = (Some(*vote), false, Some(now + ELECTION_MIN + (now - begun)));
+        let write_time = now - begun;
+        ids.vote = Some(*vote);
+        ids.is_voting = false;
+        // The other voters' disks may be as slow as this one, so the election gets that much more time.
+        ids.elected_by = Some(now + ELECTION_MIN + write_time);
         Ok(())
     }
 

@@ -48,7 +48,11 @@ impl<'a> Follower<'a> {
         if !self.relies_on_leader() || !self.0.schedule().has_waited_a_tick(at.monotonic_ms) {
             return None;
         }
-        let cell_epoch = self.0.tokens().running_epoch().filter(|_| !self.0.shard.hosts_actors())?;
+        let cell_epoch = self.0.tokens().running_epoch()?;
+        // This node has become the leader, so its own actor serves the cell.
+        if self.0.shard.hosts_actors() {
+            return None;
+        }
         self.0.schedule().sleep();
         let report = self.step(Holder { cell_epoch, ..node }, at);
         if self.0.tokens().has_shrinks() {
@@ -64,6 +68,7 @@ impl<'a> Follower<'a> {
         (self.step(Holder { cell_epoch: 0, ..node }, at), self.0.tokens().take_shrinks())
     }
 
+    /// Seals an allowance that the cell may no longer use, and reports the traffic since the last step.
     fn step(self, holder: Holder, at: Moment) -> TrafficUpdate {
         let tokens = self.0.tokens();
         let schedule = self.0.schedule();
@@ -83,7 +88,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Applies the leader's answer to this report.
+    /// Applies the leader's answer to this report. It publishes the new weights and installs the granted allowances.
     pub fn apply(self, report: &TrafficUpdate, answer: LeaderAnswer) {
         if report.runs_out && answer.granted.is_empty() && !answer.is_refused {
             // The leader may be granting an allowance now. The cell must fetch it even if no more traffic comes.
@@ -93,7 +98,7 @@ impl<'a> Follower<'a> {
         }
         self.state().leader_lacks_tokens.store(!answer.has_tokens, Ordering::Relaxed);
         let relies_on_leader =
-            answer.is_refused || answer.quiet_ms > 0 && !self.may_hold(self.0.schedule().last_step_ms());
+            answer.is_refused || (answer.quiet_ms > 0 && !self.may_hold(self.0.schedule().last_step_ms()));
         self.state().relies_on_leader.store(relies_on_leader, Ordering::Relaxed);
         if !self.0.shard.knows_listeners() {
             // Only a node without a replica in sync needs this. The book of any other node is as recent as the answer.
@@ -111,7 +116,9 @@ impl<'a> Follower<'a> {
             failed => self.actor_failed(failed),
         }
         // If the holder has ended, the installation returns the whole allowance.
-        answer.granted.into_iter().for_each(|granted| tokens.install(Block::granted(report.holder, granted)));
+        for granted in answer.granted {
+            tokens.install(Block::granted(report.holder, granted));
+        }
         if self.0.state() == HolderState::Running {
             let is_supplied = relies_on_leader || tokens.block().is_some_and(|block| block.has_left());
             self.0.schedule().begin_quiet(Quiet::after_answer(answer.quiet_ms, is_supplied));
@@ -121,7 +128,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Applies the answer to a [`Follower::carried_report`]. There is none if the call failed .
+    /// Applies the answer to a [`Follower::carried_report`]. There is none if the call failed.
     pub fn apply_carried(self, report: &TrafficUpdate, answer: Option<LeaderAnswer>) {
         let Some(mut answer) = answer else { return self.state().relies_on_leader.store(false, Ordering::Relaxed) };
         // Only the exchange receives allowances, because it also returns their tokens when they expire.

@@ -42,7 +42,7 @@ pub(super) struct State {
     block: ArcSwapOption<Block>,
     /// The epoch of the current or latest holder. The [`HolderState`] changes only under this lock.
     epoch: Mutex<u64>,
-    /// The epoch and the number of the newest allowance that was installed.
+    /// The epoch and the number of the newest allowance that was installed. A later allowance has a larger pair.
     installed: Mutex<(u64, u32)>,
     /// The shrinks that return the unissued tokens of sealed allowances.
     shrinks: Mutex<Vec<Shrink>>,
@@ -94,13 +94,14 @@ impl<'a> Tokens<'a> {
     /// Ends the holder of this epoch and seals its allowance. Does nothing if the cell has another holder by now.
     pub fn end(self, epoch: u64, state: HolderState) {
         let current = self.state().epoch.lock();
-        if *current == epoch && !(state == HolderState::Failed && mutant!(OrphanServes)) {
-            // The guard and the supervisor both report an end. The first one decides the state.
-            if self.is_running() {
-                self.store(state);
-            }
-            self.seal();
+        if *current != epoch || (state == HolderState::Failed && mutant!(OrphanServes)) {
+            return;
         }
+        // The actor's guard and its supervisor both call this function. The first call decides the state.
+        if self.is_running() {
+            self.store(state);
+        }
+        self.seal();
     }
 
     /// Ends the current holder, whichever it is.
@@ -117,7 +118,7 @@ impl<'a> Tokens<'a> {
             *current = next_epoch;
         }
         drop(current);
-        // The report tells the new leader about this holder.
+        // The cell's next report tells the new leader about this holder, so it is sent at once.
         self.0.schedule().wake_now();
     }
 
@@ -138,7 +139,7 @@ impl<'a> Tokens<'a> {
     /// The epoch of the running holder, if there is one.
     pub(super) fn running_epoch(self) -> Option<u64> {
         let current = self.state().epoch.lock();
-        self.is_running().then_some(*current)
+        if self.is_running() { Some(*current) } else { None }
     }
 
     /// Whether the holder of this epoch is running.
@@ -184,6 +185,7 @@ impl<'a> Tokens<'a> {
     /// If the allowance is recalled or its holder has ended, the new allowance is sealed instead. An allowance that was
     /// installed before is ignored, so that no token is issued twice.
     pub fn install(self, block: Block) {
+        // While this lock is held, the holder cannot end between the check below and the installation.
         let current = self.state().epoch.lock();
         let newest = (block.holder.cell_epoch, block.number);
         let mut installed = self.state().installed.lock();
@@ -203,7 +205,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Seals the current allowance, and has the next tick return its unissued tokens.
+    /// Seals the current allowance, and asks for a tick that returns its unissued tokens.
     pub(super) fn give_back(self) {
         self.seal();
         self.0.schedule().wake_now();
@@ -220,6 +222,7 @@ impl<'a> Tokens<'a> {
         self.retire(self.state_if_used().and_then(|tokens| tokens.block.swap(None)));
     }
 
+    /// Seals a block, and queues the shrink that returns its unissued tokens.
     fn retire(self, block: Option<Arc<Block>>) {
         let Some(block) = block else { return };
         let issued = block.seal();
@@ -251,7 +254,7 @@ impl<'a> Tokens<'a> {
         !self.state().shrinks.lock().is_empty()
     }
 
-    /// Whether a pause or a recall has caused one of them. An owner's change may be waiting for it.
+    /// Whether a pause or a recall has caused one of the queued shrinks. An owner's change may be waiting for it.
     pub(super) fn has_recalled_shrinks(self) -> bool {
         let view = self.0.view();
         let is_recalled = |shrink: &Shrink| !view.settings.active || shrink.number < view.settings.recalled_below;

@@ -17,12 +17,12 @@ pub enum SettleResult {
     Applied {
         /// One result per outcome, in order.
         settled: Vec<Settled>,
-        /// The result of an earlier try is unknown: a DUPLICATE may come from that try.
+        /// Whether an earlier attempt had an unknown result. A DUPLICATE may then come from that attempt.
         retried: bool,
     },
-    /// Surely not applied, with the reason.
+    /// The outcomes were certainly not applied, for this reason.
     NotApplied(String),
-    /// May or may not have been applied.
+    /// The outcomes may or may not have been applied.
     Unknown,
 }
 
@@ -40,21 +40,29 @@ impl Settled {
     /// `None` if this build does not know a status, so that the result is unknown.
     pub fn decode(statuses: Vec<i32>, billed_micros: Vec<u64>) -> Option<Vec<Self>> {
         let mut amounts = billed_micros.into_iter();
-        let decode = |status| match OutcomeStatus::try_from(status).ok()? {
-            OutcomeStatus::Unspecified => None,
-            status if has_amount(status) => Some(Self { status, billed_micros: amounts.next().unwrap_or(0) }),
-            status => Some(Self { status, billed_micros: 0 }),
-        };
-        statuses.into_iter().map(decode).collect()
+        let mut settled = Vec::with_capacity(statuses.len());
+        for status in statuses {
+            let status = OutcomeStatus::try_from(status).ok()?;
+            if status == OutcomeStatus::Unspecified {
+                return None;
+            }
+            let billed_micros = if has_amount(status) { amounts.next().unwrap_or(0) } else { 0 };
+            settled.push(Self { status, billed_micros });
+        }
+        Some(settled)
     }
 
-    /// The reverse of [`Settled::decode`].
+    /// Returns the statuses and the amounts that [`Settled::decode`] reads.
     pub fn encode(settled: &[Self]) -> (Vec<i32>, Vec<u64>) {
-        let billed = settled.iter().filter(|settled| has_amount(settled.status));
-        (
-            settled.iter().map(|settled| settled.status.into()).collect(),
-            billed.map(|billed| billed.billed_micros).collect(),
-        )
+        let mut statuses = Vec::with_capacity(settled.len());
+        let mut amounts = Vec::new();
+        for one in settled {
+            statuses.push(one.status.into());
+            if has_amount(one.status) {
+                amounts.push(one.billed_micros);
+            }
+        }
+        (statuses, amounts)
     }
 }
 
@@ -73,9 +81,15 @@ impl Job {
     /// Returns the job and its result. The result is unknown if it has not come by the deadline. Dropping it does not
     /// cancel the job.
     pub fn new(outcomes: Vec<Outcome>, deadline: Instant) -> (Self, impl Future<Output = SettleResult>) {
-        let (reply, result) = oneshot::channel();
-        let result = async move { timeout_at(deadline, result).await.ok()?.ok() };
-        (Self { outcomes, deadline, reply }, async move { result.await.unwrap_or(SettleResult::Unknown) })
+        let (reply, answer) = oneshot::channel();
+        let result = async move {
+            match timeout_at(deadline, answer).await {
+                Ok(Ok(result)) => result,
+                // The deadline has passed, or the job was dropped without an answer.
+                _ => SettleResult::Unknown,
+            }
+        };
+        (Self { outcomes, deadline, reply }, result)
     }
 
     /// The number of its outcomes.
@@ -137,7 +151,10 @@ impl Batch {
     /// Sends each job its part of the result.
     pub fn reply(self, result: SettleResult) {
         let SettleResult::Applied { settled, retried } = result else {
-            return self.0.into_iter().for_each(|job| drop(job.reply.send(result.clone())));
+            for job in self.0 {
+                drop(job.reply.send(result.clone()));
+            }
+            return;
         };
         assert_eq!(settled.len(), self.size(), "each outcome has one result");
         let mut settled = settled.into_iter();

@@ -1,12 +1,12 @@
 //! Batches a shard's outcomes into log entries.
 //!
 //! While one entry is being applied, the next one collects new outcomes. Under load, an entry therefore carries
-//! hundreds of them, and without load an outcome does not wait. Patient outcomes wait longer, as [`batching`]
-//! describes, and any other outcome takes them along.
+//! hundreds of them, and without load an outcome does not wait. The outcomes of patient reports wait longer, as
+//! [`batching`] describes, but they join the entry of any outcome that cannot wait.
 //!
-//! Batches are made on the node that leads the shard (the router forwards
-//! outcomes to it). If the leader changes, the batch goes to the new one. Settling is idempotent, so a batch whose
-//! result is unknown is proposed again until the deadlines of its jobs.
+//! The router forwards outcomes to the node that leads the shard, so the batches are made there. If the leader changes, a
+//! batch goes to the new one. A repeated outcome changes nothing, so a batch whose result is unknown is proposed again until
+//! the deadlines of its jobs.
 
 use std::sync::Arc;
 
@@ -33,17 +33,18 @@ use super::{
 
 /// The most jobs that wait for one shard. Further ones are refused at once.
 const QUEUE_JOBS: usize = 4_096;
-/// Jobs that are proposed together.
+/// The most jobs that are taken from the queue before they are proposed.
 const BATCH_JOBS: usize = 1_024;
-/// This many patient outcomes are worth an entry of their own.
+/// Once this many outcomes of patient reports are waiting, they are proposed without further delay.
 const ENOUGH_OUTCOMES: usize = 512;
 /// The most entries in flight. Most of the cost of settling is per entry, whatever the entry carries. More entries in
 /// flight would be smaller, which lowered the measured throughput by up to a quarter. The disk is not idle meanwhile,
 /// because all shards share the log's sync.
 const ENTRIES_IN_FLIGHT: usize = 1;
-/// An entry that is in flight for this long counts as stuck. The next one is then proposed, because its route may work.
+/// An entry that is in flight for this long counts as stuck. The next one is then proposed anyway, because it
+/// may reach a new leader.
 const STUCK_AFTER: Duration = Duration::from_millis(200);
-/// Entries in flight when some are stuck.
+/// The most entries in flight while some of them are stuck.
 const STUCK_ENTRIES: usize = 4;
 /// The timeout of one attempt. It covers an election, and still leaves time for a second attempt.
 const TRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +53,6 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_mil
 /// Replies leave this long before the job's deadline, so that they arrive in time.
 const REPLY_RESERVE: Duration = Duration::from_millis(1);
 
-/// A job in the queue.
 struct Queued {
     job: Job,
     urgency: Urgency,
@@ -73,8 +73,9 @@ impl Proposer {
         metrics: Arc<Metrics>,
     ) -> (Self, tokio::task::JoinHandle<()>) {
         let (queue, jobs) = mpsc::channel(queue_capacity(QUEUE_JOBS));
-        let target = Target { host, shard, clock, metrics, surfaces: CachedNames::default() };
-        (Self { queue }, target.host.clone().tasks().vital("propose_outcomes", run(target, jobs)))
+        let target = Target { host: host.clone(), shard, clock, metrics, surfaces: CachedNames::default() };
+        let task = host.tasks().vital("propose_outcomes", run(target, jobs));
+        (Self { queue }, task)
     }
 
     /// Applies outcomes of authenticated tokens, in order. If an entry is still in flight at the deadline, its result
@@ -102,7 +103,9 @@ struct Target {
 #[derive(Default)]
 struct Waiting {
     jobs: Vec<Job>,
+    /// The number of outcomes in the jobs.
     outcomes: usize,
+    /// Whether one of the jobs cannot wait.
     has_immediate: bool,
     /// When their entry is due. It is `None` without a job.
     due: Option<Instant>,
@@ -121,6 +124,7 @@ impl Waiting {
     }
 }
 
+/// Collects jobs and proposes them in batches, until the queue is closed and every job has its result.
 async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
     let mut in_flight = FuturesUnordered::new();
     let mut waiting = Waiting::default();
@@ -132,8 +136,11 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
     while open || !in_flight.is_empty() || !waiting.jobs.is_empty() {
         let has_room = in_flight.len() < in_flight_max;
         let now = Instant::now();
+        // While the entries in flight leave no room for another one, the jobs keep collecting even if they are due.
         let due = if has_room { waiting.due } else { None };
-        if due.is_some_and(|due| now >= due || !open) {
+        if let Some(due) = due
+            && (now >= due || !open)
+        {
             stuck_at = now + STUCK_AFTER;
             let Waiting { jobs, has_immediate, .. } = std::mem::take(&mut waiting);
             for batch in Batch::divide(jobs) {
@@ -144,6 +151,7 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
         let free = BATCH_JOBS - waiting.jobs.len();
         tokio::select! {
             count = queue.recv_many(&mut received, free), if open && free > 0 => {
+                // The queue returns no job only when it is closed.
                 open = count > 0;
                 let now = Instant::now();
                 for queued in received.drain(..) {
@@ -157,12 +165,14 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
             }
             () = sleep_until(due.unwrap_or(now)), if due.is_some() => {}
             () = sleep_until(stuck_at), if open && !has_room && in_flight_max < STUCK_ENTRIES => {
+                // The entries in flight are stuck, so one more is allowed until all of them are done.
                 in_flight_max = in_flight.len() + 1;
             }
         }
     }
 }
 
+/// Settles a batch. The first branch is a seeded bug for the simulation, which acknowledges a batch without writing it.
 async fn propose(target: &Target, batch: Batch, has_immediate: bool) {
     if !has_immediate && mutant!(PatientReportLost) {
         let size = batch.size();
@@ -180,10 +190,12 @@ async fn settle_all(target: &Target, mut batch: Batch) {
     let shard = shard.id;
     let mut retried = false;
     let mut backoff = RETRY;
-    while let Some(last) = batch.deadline() {
+    while let Some(deadline) = batch.deadline() {
         let now = Instant::now();
-        let until = last.checked_sub(REPLY_RESERVE).unwrap_or(last).min(now + TRY_TIMEOUT);
+        let reply_by = deadline.checked_sub(REPLY_RESERVE).unwrap_or(deadline);
+        let until = reply_by.min(now + TRY_TIMEOUT);
         let mut outcomes = batch.outcomes();
+        // `apply` may read only its command, so each outcome carries the usual skip rate with which it is compared.
         local.usual_skips().stamp(&mut outcomes);
         let directory = host.directory().borrow().clone();
         let settle = commands::settle(outcomes, clock.now_ms(), &surfaces.get(&directory));
@@ -200,15 +212,17 @@ async fn settle_all(target: &Target, mut batch: Batch) {
                 tracing::debug!(%shard, why, "the result of a batch of outcomes is unknown; retrying");
                 retried = true;
             }
+            // This attempt has failed for certain, but an earlier one may have been applied.
             Err(_) if retried => return batch.reply(SettleResult::Unknown),
             Err(error) => return batch.reply(SettleResult::NotApplied(error.to_string())),
         }
         backoff.sleep().await;
+        // The jobs that have run out of time get their answers now, and the others are proposed again.
         batch.take_due(Instant::now() + REPLY_RESERVE).reply(SettleResult::Unknown);
     }
 }
 
-/// The book's reply to `count` outcomes.
+/// Decodes the book's reply to a batch of `count` outcomes.
 fn decode_reply(shard: ShardId, reply: &[u8], count: usize, retried: bool) -> SettleResult {
     let reply = proto::Reply::decode(reply).ok();
     if let Some(reply) = &reply

@@ -139,7 +139,8 @@ pub(crate) fn archive_folder(
     }
     let stored = list_directory(root).map_err(BackupError::io(root))?;
     let next = next_after(&stored, manifest).and_then(|name| Manifest::read(&root.join(name)).ok());
-    Ok((is_newest(&stored, manifest) || has_ended(link, next)).then_some(folder))
+    let is_continued = is_newest(&stored, manifest) || has_ended(link, next);
+    Ok(if is_continued { Some(folder) } else { None })
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub struct Restored {
     pub repeated: bool,
 }
 
-/// The files whose entries a restore sends.
+/// A verified backup, with the files whose entries a restore sends.
 struct Prepared {
     backup: Verified,
     /// The first request, without `dry_run`.
@@ -42,6 +42,7 @@ struct Prepared {
     /// The digest of the campaigns.
     digest: LedgersDigest,
     campaign_files: Vec<PathBuf>,
+    /// The files with all other entries, such as final ledgers and accounts. They are sent after the campaigns.
     other_files: Vec<PathBuf>,
     /// The folder with the replayed entries, which is removed with this value.
     _replayed: TempDir,
@@ -81,14 +82,14 @@ pub async fn restore(
     let BeginRestoreResponse { incarnation, shards, finished } =
         client.begin_restore(&BeginRestoreRequest { dry_run, ..begin }).await?;
     if !finished && !dry_run {
-        if send(client, &backup_id, campaign_files, Entries::Campaigns, &progress).await? != digest {
+        let sent_digest = send(client, &backup_id, campaign_files, Entries::Campaigns, &progress).await?;
+        if sent_digest != digest {
             return Err(BackupError::Damaged(vec!["a file was changed during the restore".to_owned()]));
         }
         send(client, &backup_id, other_files, Entries::Others, &progress).await?;
-        let campaigns = backup.campaigns;
-        client
-            .finish_restore(&FinishRestoreRequest { backup_id, campaigns, digest: digest.to_bytes().to_vec() })
-            .await?;
+        let finish =
+            FinishRestoreRequest { backup_id, campaigns: backup.campaigns, digest: digest.to_bytes().to_vec() };
+        client.finish_restore(&finish).await?;
     }
     Ok(Restored { backup, incarnation, shards, repeated: finished })
 }
@@ -100,9 +101,11 @@ fn prepare(dir: &Path, progress: impl Fn(u64)) -> Result<Prepared, BackupError> 
     let mut other_files = Vec::new();
     let mut digest = LedgersDigest::default();
     let mut next_incarnation = 1;
+    // Only one shard's book is kept in memory at a time, so its entries are written to temporary files.
     let mut backup = verify_each(dir, progress, |shard, entries| {
         let path = replayed.path().join(files::shard_file(shard));
-        digest = digest + files::write_entries(&path, entries.campaigns()).map_err(BackupError::io(&path))?.digest;
+        let written = files::write_entries(&path, entries.campaigns()).map_err(BackupError::io(&path))?;
+        digest = digest + written.digest;
         campaign_files.push(path);
         let path = replayed.path().join(files::ledgers_file(shard));
         files::write_entries(&path, entries.others()).map_err(BackupError::io(&path))?;
@@ -115,11 +118,14 @@ fn prepare(dir: &Path, progress: impl Fn(u64)) -> Result<Prepared, BackupError> 
     }
     let records = backup.records.take();
     let manifest = &backup.manifest;
+    for shard in &manifest.shards {
+        next_incarnation = next_incarnation.max(shard.next_incarnation);
+    }
     let mut begin = BeginRestoreRequest {
         backup_id: id_of(&backup),
         incarnation: manifest.incarnation,
         feature_level: backup.feature_level,
-        next_incarnation: manifest.shards.iter().map(|shard| shard.next_incarnation).fold(next_incarnation, u32::max),
+        next_incarnation,
         campaigns: backup.campaigns,
         backup_ms: backup.complete_ms,
         ..BeginRestoreRequest::default()
@@ -132,7 +138,7 @@ fn prepare(dir: &Path, progress: impl Fn(u64)) -> Result<Prepared, BackupError> 
         files::write_entries(&path, records.records).map_err(BackupError::io(&path))?;
         other_files.insert(0, path);
     } else {
-        // A backup of format 1 already consists of entries.
+        // A backup of format 1 has nothing to replay. Its own files hold the entries, and its manifest holds the settings.
         begin.settings = Some(manifest.settings.clone().into());
         begin.blocked_tracks = manifest.blocked_tracks.iter().cloned().map(Into::into).collect();
         digest = manifest.digest.parse().expect("the digest was verified");
@@ -146,7 +152,8 @@ fn prepare(dir: &Path, progress: impl Fn(u64)) -> Result<Prepared, BackupError> 
     Ok(Prepared { backup, begin, digest, campaign_files, other_files, _replayed: replayed })
 }
 
-/// Identifies a backup together with the part of its archive that is replayed.
+/// The id under which a backup is restored. It depends on the number of replayed files, so that an interrupted restore is
+/// never continued with a longer archive, whose entries would differ.
 fn id_of(backup: &Verified) -> Vec<u8> {
     let id = u128::from_be_bytes(backup.manifest.id());
     id.wrapping_add(backup.archive_files.into()).to_be_bytes().to_vec()
@@ -160,10 +167,14 @@ async fn send(
     kind: Entries,
     progress: &(impl Fn(u64) + Send),
 ) -> Result<LedgersDigest, BackupError> {
-    let (batches, to_send) = mpsc::channel(CONCURRENT_BATCHES);
-    let reading = spawn_blocking(move || read(&files, &batches));
-    let to_send = stream::unfold(to_send, |mut to_send| async move { Some((to_send.recv().await?, to_send)) });
-    let sent = to_send.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |entries: Vec<Vec<u8>>| async move {
+    // One thread reads the files while the batches are sent. The channel limits how far it reads ahead.
+    let (sender, receiver) = mpsc::channel(CONCURRENT_BATCHES);
+    let reading = spawn_blocking(move || read(&files, &sender));
+    let batches = stream::unfold(receiver, |mut receiver| async move {
+        let batch = receiver.recv().await?;
+        Some((batch, receiver))
+    });
+    let sent = batches.map(Ok).try_for_each_concurrent(CONCURRENT_BATCHES, |entries: Vec<Vec<u8>>| async move {
         let mut batch = RestoreCampaignsRequest { backup_id: backup_id.to_vec(), ..Default::default() };
         match kind {
             Entries::Campaigns => batch.campaigns = entries,

@@ -35,7 +35,7 @@ pub struct Verified {
     pub torn_file: Option<String>,
     /// The highest feature level of the backup and its archive.
     pub feature_level: u32,
-    /// The directory's latest records. A backup of format 1 has its own among its final ledgers.
+    /// The latest records of the cluster's directory. It is `None` for format 1, which keeps them among the final ledgers.
     pub(crate) records: Option<v1::ClusterRecords>,
 }
 
@@ -78,23 +78,29 @@ pub(crate) fn verify_each(
         return replay(dir, verified, progress, each);
     }
     let mut problems = Vec::new();
+    let knows_level = verified.feature_level <= FEATURE_LEVEL;
     for entry in &verified.manifest.shards {
-        let problem = check_campaigns(dir, entry, verified.feature_level <= FEATURE_LEVEL, &progress)
-            .map_err(BackupError::io(&dir.join(&entry.file)))?;
-        problems.extend(problem.map(|why| format!("{}: {why}", entry.file)));
+        let checked = check_campaigns(dir, entry, knows_level, &progress);
+        if let Some(why) = checked.map_err(BackupError::io(&dir.join(&entry.file)))? {
+            problems.push(format!("{}: {why}", entry.file));
+        }
     }
     if problems.is_empty() { Ok(verified) } else { Err(BackupError::Damaged(problems)) }
 }
 
+/// Checks the size and the checksum of each file, and that the manifest agrees with itself.
 fn check_files(dir: &Path, manifest: &Manifest) -> Result<(), BackupError> {
     let mut problems = Vec::new();
     for file in manifest.files() {
         let path = dir.join(&file.name);
-        let problem = check_file(&path, &file).map_err(BackupError::io(&path))?;
-        problems.extend(problem.map(|why| format!("{}: {why}", file.name)));
+        if let Some(why) = check_file(&path, &file).map_err(BackupError::io(&path))? {
+            problems.push(format!("{}: {why}", file.name));
+        }
     }
-    for entry in manifest.shards.iter().filter(|entry| entry.file != shard_file(manifest.format, entry.shard)) {
-        problems.push(format!("{}: this is not the correct file name for shard {}", entry.file, entry.shard));
+    for entry in &manifest.shards {
+        if entry.file != shard_file(manifest.format, entry.shard) {
+            problems.push(format!("{}: this is not the correct file name for shard {}", entry.file, entry.shard));
+        }
     }
     let digests = manifest.shards.iter().map(|entry| entry.digest.parse::<LedgersDigest>().unwrap_or_default());
     let campaigns: u64 = manifest.shards.iter().map(|entry| entry.campaigns).sum();
@@ -113,8 +119,10 @@ fn check_file(path: &Path, file: &ListedFile<'_>) -> io::Result<Option<String>> 
     if bytes != file.bytes {
         return Ok(Some(format!("the file has {bytes} bytes instead of {}", file.bytes)));
     }
-    Ok((files::checksum(path)? != file.checksum)
-        .then(|| "the checksum does not match, so the file has been changed".into()))
+    if files::checksum(path)? != file.checksum {
+        return Ok(Some("the checksum does not match, so the file has been changed".into()));
+    }
+    Ok(None)
 }
 
 /// Applies the archive to each snapshot, and completes `verified` with the result.
@@ -132,6 +140,7 @@ fn replay(
         return Ok(verified);
     }
     verified.complete_ms = archive.cluster.complete_ms;
+    // The archive may have created and removed campaigns, so they are counted again.
     verified.campaigns = 0;
     for entry in &verified.manifest.shards {
         let damaged = |why: String| BackupError::Damaged(vec![format!("{}: {why}", entry.file)]);
@@ -156,19 +165,24 @@ fn replay(
 
 fn read_all(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut reader = ShardReader::open(path)?;
-    std::iter::from_fn(|| reader.next().transpose()).collect()
+    let mut entries = Vec::new();
+    while let Some(entry) = reader.next()? {
+        entries.push(entry);
+    }
+    Ok(entries)
 }
 
-/// Returns the first problem in a shard's campaigns and final ledgers, if there is one.
+/// Returns the first problem in a shard of a backup of format 1. The entries are decoded only if this program knows the
+/// backup's feature level.
 fn check_campaigns(
     dir: &Path,
     entry: &ShardEntry,
-    is_known: bool,
+    knows_level: bool,
     progress: impl Fn(u64),
 ) -> io::Result<Option<String>> {
     let mut reader = ShardReader::open(&dir.join(&entry.file))?;
     while let Some(campaign) = reader.next()? {
-        if is_known && let Err(why) = backup::decode(&campaign) {
+        if knows_level && let Err(why) = backup::decode(&campaign) {
             return Ok(Some(format!("campaign number {} is invalid: {why}", reader.content().entries)));
         }
         progress(1);
@@ -177,7 +191,7 @@ fn check_campaigns(
     if campaigns != entry.campaigns || digest.to_string() != entry.digest {
         return Ok(Some(format!("its {campaigns} campaigns with the digest {digest} do not match the manifest")));
     }
-    if is_known && entry.final_ledgers.is_some() {
+    if knows_level && entry.final_ledgers.is_some() {
         let mut reader = ShardReader::open(&dir.join(files::ledgers_file(entry.shard)))?;
         while let Some(ledger) = reader.next()? {
             if !Campaign::decode(&ledger[..]).is_ok_and(|ledger| is_final_ledger(&ledger)) {

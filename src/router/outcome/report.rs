@@ -25,11 +25,17 @@ use tokio::time::Instant;
 
 use crate::router::Router;
 
-/// The events of one request for one shard: their positions, and the outcomes to settle.
+/// The events of one request that go to the same shard, with their positions in the request.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) positions: Vec<usize>,
     pub(super) outcomes: Vec<proto::Outcome>,
+}
+
+/// Why an event is not sent to its shard.
+struct Rejected {
+    status: OutcomeStatus,
+    detail: String,
 }
 
 impl Router {
@@ -37,65 +43,48 @@ impl Router {
     pub async fn report(&self, request: &v1::ReportRequest, deadline: Instant) -> Vec<OutcomeResult> {
         let mut results = vec![OutcomeResult::default(); request.events.len()];
         let mut groups: BTreeMap<ShardId, Group> = BTreeMap::new();
-        // The surface of each valid token that is no hold-out.
+        // The surface of each event that promoted a track. It is `None` for a hold-out and for a rejected event.
         let mut surfaces: Vec<Option<u16>> = vec![None; request.events.len()];
         let keys = self.keys.load();
-        for (i, event) in request.events.iter().enumerate() {
+        for (position, event) in request.events.iter().enumerate() {
             match authenticate(event, &keys) {
                 Ok(outcome) => {
-                    surfaces[i] = (!outcome.hold_out).then_some(outcome.surface as u16);
+                    if !outcome.hold_out {
+                        surfaces[position] = Some(outcome.surface as u16);
+                    }
                     let group = groups.entry(self.topology.host.shard_of(outcome.campaign)).or_default();
-                    group.positions.push(i);
+                    group.positions.push(position);
                     group.outcomes.push(outcome);
                 }
-                Err((status, detail)) => results[i] = result(status, detail),
+                Err(Rejected { status, detail }) => results[position] = result(status, detail),
             }
         }
         drop(keys);
+
         if request.flush {
             self.collector.flush();
         }
         let waits = request.patient && !request.flush && batching::can_wait(deadline);
-        let settled = join_all(groups.into_iter().map(|(shard, Group { positions, outcomes })| {
-            let settled = match waits {
-                true => {
-                    Either::Left(self.collector.hold(shard, self.topology.shards.leader(shard), outcomes, deadline))
-                }
-                false => Either::Right(self.settler.settle(shard, outcomes, Urgency::Immediate, deadline)),
+        let mut settling = Vec::with_capacity(groups.len());
+        for (shard, Group { positions, outcomes }) in groups {
+            let settled = if waits {
+                Either::Left(self.collector.hold(shard, self.topology.shards.leader(shard), outcomes, deadline))
+            } else {
+                Either::Right(self.settler.settle(shard, outcomes, Urgency::Immediate, deadline))
             };
-            settled.map(|settled| (positions, settled))
-        }));
-        for (positions, settled) in settled.await {
-            match settled {
-                SettleResult::Applied { settled, retried } => {
-                    for (i, Settled { status, billed_micros }) in positions.into_iter().zip(settled) {
-                        // A hold-out never bills, so its report cannot be too late for that.
-                        let is_gone =
-                            matches!(status, proto::OutcomeStatus::ClosedUnknown | proto::OutcomeStatus::Lost);
-                        let is_released = is_gone && surfaces[i].is_none();
-                        let status = if is_released { proto::OutcomeStatus::Released } else { status };
-                        results[i] = OutcomeResult { retried, billed_micros, ..applied(status) };
-                    }
-                }
-                SettleResult::NotApplied(reason) => {
-                    positions.iter().for_each(|i| results[*i] = result(OutcomeStatus::Unavailable, reason.as_str()));
-                }
-                SettleResult::Unknown if mutant!(UnknownSaidFailed) => {
-                    positions
-                        .iter()
-                        .for_each(|i| results[*i] = result(OutcomeStatus::Unavailable, "the event was not applied"));
-                }
-                SettleResult::Unknown => {
-                    let detail = "the event may or may not have been applied; report it again with the same token";
-                    positions.iter().for_each(|i| results[*i] = result(OutcomeStatus::Unknown, detail));
-                }
-            }
+            settling.push(settled.map(|settled| (positions, settled)));
         }
-        for ((result, event), surface) in results.iter_mut().zip(&request.events).zip(surfaces) {
-            if let Some(surface) = surface {
+        for (positions, settled) in join_all(settling).await {
+            enter_results(settled, positions, &surfaces, &mut results);
+        }
+
+        for (position, event) in request.events.iter().enumerate() {
+            let result = &mut results[position];
+            if let Some(surface) = surfaces[position] {
                 self.count_outcome(surface, event, result);
                 self.count_report_in_funnel(surface, event, result);
             } else if matches!(result.status(), OutcomeStatus::InvalidToken | OutcomeStatus::InvalidEvent) {
+                // The surface of an invalid event is not known, so the funnel counts it under the number 0.
                 self.count_report_in_funnel(0, event, result);
             }
             if result.status() != OutcomeStatus::InvalidToken {
@@ -106,7 +95,7 @@ impl Router {
         results
     }
 
-    /// Frees the money of a token that no caller has got, in the background.
+    /// Frees the money of a token that was issued but never reached a caller. It does not wait for the result.
     pub(crate) fn release(&self, token: &[u8]) {
         let Ok(fields) = self.keys.load().open(token) else { return };
         // The claim of a hold-out has freed its money already.
@@ -119,22 +108,50 @@ impl Router {
     }
 }
 
-/// Checks an event and its token, and returns the outcome for the book. The error has the event's status and the
-/// reason.
-fn authenticate(event: &v1::OutcomeEvent, keys: &TokenKeys) -> Result<proto::Outcome, (OutcomeStatus, String)> {
+/// Turns the answer of one shard into the results of its events, which have these positions in the request.
+fn enter_results(answer: SettleResult, positions: Vec<usize>, surfaces: &[Option<u16>], results: &mut [OutcomeResult]) {
+    let failure = match answer {
+        SettleResult::Applied { settled, retried } => {
+            for (position, Settled { mut status, billed_micros }) in positions.into_iter().zip(settled) {
+                // A hold-out never bills, so its caller has lost nothing if the book no longer knows the token.
+                let is_hold_out = surfaces[position].is_none();
+                if is_hold_out && matches!(status, proto::OutcomeStatus::ClosedUnknown | proto::OutcomeStatus::Lost) {
+                    status = proto::OutcomeStatus::Released;
+                }
+                results[position] = OutcomeResult { retried, billed_micros, ..applied(status) };
+            }
+            return;
+        }
+        SettleResult::NotApplied(reason) => result(OutcomeStatus::Unavailable, reason),
+        SettleResult::Unknown if mutant!(UnknownSaidFailed) => {
+            result(OutcomeStatus::Unavailable, "the event was not applied")
+        }
+        SettleResult::Unknown => {
+            let detail = "the event may or may not have been applied; report it again with the same token";
+            result(OutcomeStatus::Unknown, detail)
+        }
+    };
+    for position in positions {
+        results[position] = failure.clone();
+    }
+}
+
+/// Checks an event and its token, and returns the outcome for the book.
+fn authenticate(event: &v1::OutcomeEvent, keys: &TokenKeys) -> Result<proto::Outcome, Rejected> {
     let &v1::OutcomeEvent { stream_ms, last, new_listener, .. } = event;
     let Some(kind) = billing_kind(event.kind()) else {
-        return Err((OutcomeStatus::InvalidEvent, "kind: must be a known kind of outcome".to_owned()));
+        let detail = "kind: must be a known kind of outcome".to_owned();
+        return Err(Rejected { status: OutcomeStatus::InvalidEvent, detail });
     };
     let has_length = kind == Kind::Stream || (last && kind != Kind::NotUsed);
     if has_length && stream_ms > STREAM_MAX_MS {
         let detail = format!("stream_ms: must be at most {STREAM_MAX_MS} (one day), but is {stream_ms}");
-        return Err((OutcomeStatus::InvalidEvent, detail));
+        return Err(Rejected { status: OutcomeStatus::InvalidEvent, detail });
     }
     let token = keys.open(&event.token).map_err(|error| match error {
         // Most likely the keys were rotated and this node has not received the new one yet.
-        TokenError::KeyAhead => (OutcomeStatus::Unavailable, error.to_string()),
-        _ => (OutcomeStatus::InvalidToken, error.to_string()),
+        TokenError::KeyAhead => Rejected { status: OutcomeStatus::Unavailable, detail: error.to_string() },
+        _ => Rejected { status: OutcomeStatus::InvalidToken, detail: error.to_string() },
     })?;
     Ok(proto::Outcome { kind: kind.into(), stream_ms, last, new_listener, ..outcome_of(&token, seal_of(&event.token)) })
 }
@@ -143,7 +160,8 @@ fn authenticate(event: &v1::OutcomeEvent, keys: &TokenKeys) -> Result<proto::Out
 #[inline]
 pub(super) fn outcome_of(token: &TokenFields, seal: u64) -> proto::Outcome {
     let origin = match token.details {
-        // Version 1 does not say whether its request has set a hold time.
+        // A token of version 1 does not say whether its request set its own hold time. It is treated as if it did, so it
+        // cannot bill late.
         TokenDetails::V1 { .. } => Origin { own_hold: true, ..Origin::default() },
         TokenDetails::V2(origin) | TokenDetails::V3(origin) => origin,
     };
@@ -173,7 +191,7 @@ fn result(status: OutcomeStatus, detail: impl Into<String>) -> OutcomeResult {
     OutcomeResult { status: status.into(), detail: detail.into(), ..OutcomeResult::default() }
 }
 
-/// `apply` decides whether a stream is a short one: only the book knows the minimum length for its token.
+/// Translates the API's kind into the book's. The book itself finds short streams, because only it knows a token's minimum.
 fn billing_kind(kind: OutcomeKind) -> Option<Kind> {
     match kind {
         OutcomeKind::Unspecified => None,
@@ -185,6 +203,7 @@ fn billing_kind(kind: OutcomeKind) -> Option<Kind> {
     }
 }
 
+/// Translates the book's status into the result that the caller gets.
 fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
     use proto::OutcomeStatus as Book;
     match status {
@@ -214,6 +233,6 @@ fn applied(status: proto::OutcomeStatus) -> OutcomeResult {
         ),
         Book::UnknownCampaign => result(OutcomeStatus::UnknownCampaign, "no such campaign"),
         Book::InvalidEvent => result(OutcomeStatus::InvalidEvent, "the event is malformed"),
-        Book::Unspecified | Book::Reversed => unreachable!("the book answers an outcome with the status of one"),
+        Book::Unspecified | Book::Reversed => unreachable!("the book never gives these statuses to an outcome"),
     }
 }

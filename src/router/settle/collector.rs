@@ -1,4 +1,4 @@
-//! Holds the outcomes that nobody is waiting for, and sends them to their leaders together. [`batching`] has the times.
+//! Holds the outcomes of patient reports, and sends them to their leaders together. [`batching`] says for how long.
 //!
 //! The outcomes for all shards of one leader leave at the same moment, so they share one message between the nodes.
 
@@ -43,21 +43,29 @@ struct State {
     held: BTreeMap<NodeId, Held>,
     /// The number of the outcomes that wait.
     outcomes: usize,
-    /// The outcomes that are on their way to a log.
+    /// The number of outcomes that were sent and have no result yet.
     in_flight: usize,
     /// Whether the sending task has ended, so that no outcome would ever leave.
     is_stopped: bool,
 }
 
-/// The outcomes that leave together.
+/// The outcomes for one leader, which leave together.
 struct Held {
     jobs: BTreeMap<ShardId, Vec<Job>>,
     departure: Instant,
-    /// Whether they may also wait on their leaders.
+    /// Whether the leader may also delay them, to write them together with those of other nodes.
+    urgency: Urgency,
+}
+
+/// A batch whose wait is over.
+struct Departure {
+    shard: ShardId,
+    batch: Batch,
     urgency: Urgency,
 }
 
 impl State {
+    /// Makes all held outcomes due now, and tells their leaders not to delay them either.
     fn hurry(&mut self) {
         for held in self.held.values_mut() {
             held.departure = Instant::now();
@@ -71,8 +79,8 @@ impl Collector {
         Arc::new(Self { clock, state: Mutex::default(), rescheduled: Notify::new() })
     }
 
-    /// Holds outcomes of authenticated tokens of one shard. They are settled even if the result is dropped. The shard's
-    /// `leader` decides only when they leave.
+    /// Holds outcomes of authenticated tokens of one shard. They are settled even if the caller drops the future.
+    /// `leader` only selects the time at which they leave, so it may be outdated or unknown.
     pub(crate) fn hold(
         &self,
         shard: ShardId,
@@ -83,6 +91,7 @@ impl Collector {
         let (job, result) = Job::new(outcomes, deadline);
         let mut state = self.state.lock();
         if state.is_stopped {
+            // Dropping the job makes its result unknown at once.
             return result;
         }
         state.outcomes += job.size();
@@ -140,8 +149,9 @@ impl Collector {
             tokio::select! {
                 biased;
                 () = sleep_until(departure.unwrap_or_else(Instant::now)), if departure.is_some() => {
-                    let batches = self.depart(Instant::now());
-                    sending.extend(batches.into_iter().map(|(shard, batch, urgency)| send(&settler, shard, batch, urgency)));
+                    for departure in self.depart(Instant::now()) {
+                        sending.push(send(&settler, departure));
+                    }
                 }
                 Some(outcomes) = sending.next() => self.state.lock().in_flight -= outcomes,
                 () = self.rescheduled.notified() => {}
@@ -149,8 +159,8 @@ impl Collector {
         }
     }
 
-    /// Takes the outcomes that are due by now, as batches with their shards and their urgency.
-    fn depart(&self, now: Instant) -> Vec<(ShardId, Batch, Urgency)> {
+    /// Takes the outcomes that are due by now, and counts them as in flight.
+    fn depart(&self, now: Instant) -> Vec<Departure> {
         let State { held, outcomes, in_flight, .. } = &mut *self.state.lock();
         let mut batches = Vec::new();
         for (_, Held { jobs, urgency, .. }) in held.extract_if(.., |_, held| held.departure <= now) {
@@ -158,7 +168,7 @@ impl Collector {
                 *outcomes -= jobs.iter().map(Job::size).sum::<usize>();
                 for batch in Batch::divide(jobs) {
                     *in_flight += batch.size();
-                    batches.push((shard, batch, urgency));
+                    batches.push(Departure { shard, batch, urgency });
                 }
             }
         }
@@ -167,7 +177,8 @@ impl Collector {
 }
 
 /// Settles a batch, and returns the number of its outcomes.
-async fn send(settler: &Settler, shard: ShardId, batch: Batch, urgency: Urgency) -> usize {
+async fn send(settler: &Settler, departure: Departure) -> usize {
+    let Departure { shard, batch, urgency } = departure;
     let size = batch.size();
     if let Some(deadline) = batch.deadline() {
         let result = settler.settle(shard, batch.outcomes(), urgency, deadline).await;
@@ -217,8 +228,8 @@ mod tests {
             let mut batches = collector.depart(Instant::now());
             assert_eq!(batches.is_empty(), waits, "{count} {flushes}");
             batches.extend(collector.depart(latest));
-            assert!(batches.iter().all(|(_, _, urgency)| (*urgency == Urgency::Batched) == waits));
-            assert_eq!(batches.iter().map(|(_, batch, _)| batch.size()).sum::<usize>(), count);
+            assert!(batches.iter().all(|departure| (departure.urgency == Urgency::Batched) == waits));
+            assert_eq!(batches.iter().map(|departure| departure.batch.size()).sum::<usize>(), count);
         }
         collector.state.lock().in_flight = UNSETTLED_MAX;
         post(1);

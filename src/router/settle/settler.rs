@@ -2,7 +2,7 @@
 //!
 //! That node batches them, so that outcomes of one shard share log entries even if clients sent them to different
 //! nodes. They travel over the link that the Raft groups share, many in one message. If forwarding fails, the local
-//! proposer takes over: settling is idempotent.
+//! proposer sends them again. That is safe, because a repeated outcome changes nothing.
 
 use std::{
     collections::HashMap,
@@ -35,7 +35,7 @@ use crate::{
 /// The name of a forwarded batch in traces. It is no gRPC method, because the batch travels over the link of the Raft
 /// groups.
 const SETTLE: &str = "andante.peer.v1.Question/Settle";
-/// Longest timeout of the API.
+/// The longest timeout that the API allows. It also limits the timeout that another node sends.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Takes outcomes to the proposers of their leaders.
@@ -62,7 +62,7 @@ impl Settler {
         self.proposers.get(shard.0 as usize).map(|(proposer, _)| proposer)
     }
 
-    /// Applies outcomes of authenticated tokens of one shard, in order. Patient ones may wait on the leader.
+    /// Applies outcomes of authenticated tokens of one shard, in order. The leader may delay those of patient reports.
     pub(crate) async fn settle(
         &self,
         shard: ShardId,
@@ -74,28 +74,34 @@ impl Settler {
             return SettleResult::NotApplied("there is no such shard".into());
         };
         let mut leadership = self.topology.host.leadership(shard);
-        let now = *leadership.borrow_and_update();
-        let Leadership::Follower { leader: Some(leader) } = now else {
+        let known = *leadership.borrow_and_update();
+        let Leadership::Follower { leader: Some(leader) } = known else {
+            // This node leads, or no leader is known and the proposer has to find one.
             return proposer.settle(outcomes, urgency, deadline).await;
         };
-        let in_doubt = tokio::select! {
+        let may_be_applied = tokio::select! {
             biased;
             result = self.settle_at(leader, shard, &outcomes, urgency, deadline) => match result {
                 SettleResult::Applied { .. } => return result,
                 SettleResult::NotApplied(_) => false,
                 SettleResult::Unknown => true,
             },
-            // After a change of leadership the new leader may take the outcomes; the old one may never answer.
-            _ = leadership.wait_for(|known| *known != now) => true,
+            // A former leader may never answer, so a change of leadership ends the wait.
+            _ = leadership.wait_for(|latest| *latest != known) => true,
         };
-        // The outcomes may have waited already.
-        match (proposer.settle(outcomes, Urgency::Immediate, deadline).await, in_doubt) {
-            (SettleResult::Applied { settled, .. }, true) => SettleResult::Applied { settled, retried: true },
-            (SettleResult::NotApplied(_), true) => SettleResult::Unknown,
-            (result, _) => result,
+        // The second attempt is not delayed, because the outcomes have already waited during the first one.
+        let result = proposer.settle(outcomes, Urgency::Immediate, deadline).await;
+        if !may_be_applied {
+            return result;
+        }
+        match result {
+            // The caller must know that a DUPLICATE may come from the first attempt.
+            SettleResult::Applied { settled, .. } => SettleResult::Applied { settled, retried: true },
+            SettleResult::NotApplied(_) | SettleResult::Unknown => SettleResult::Unknown,
         }
     }
 
+    /// Forwards outcomes to another node, and waits for its answer.
     async fn settle_at(
         &self,
         node: NodeId,
@@ -105,7 +111,7 @@ impl Settler {
         deadline: Instant,
     ) -> SettleResult {
         let timeout_micros = deadline.saturating_duration_since(Instant::now()).as_micros() as u64;
-        let begun = self.topology.clock.monotonic_micros();
+        let begun_micros = self.topology.clock.monotonic_micros();
         let span = CallSpan::to_node(SETTLE, node);
         let ask = async {
             let mut trace: HashMap<String, String> = HashMap::new();
@@ -117,10 +123,8 @@ impl Settler {
             self.topology.host.ask(node, Bytes::from(question.encode_to_vec()), deadline).await
         };
         let answer = span.around(ask).await;
-        self.topology
-            .metrics
-            .settle_elsewhere
-            .observe_micros(self.topology.clock.monotonic_micros().saturating_sub(begun));
+        let took_micros = self.topology.clock.monotonic_micros().saturating_sub(begun_micros);
+        self.topology.metrics.settle_elsewhere.observe_micros(took_micros);
         let result = match answer {
             Ok(answer) => settle_result(&answer, outcomes.len()),
             Err(AskError::NotAsked) => SettleResult::NotApplied("the leader can't be reached".into()),
@@ -139,22 +143,36 @@ fn finish(span: CallSpan, result: &SettleResult) {
     }
 }
 
-/// Decodes another node's answer for `count` outcomes.
+/// Decodes another node's answer for `count` outcomes. If it cannot be understood, the outcomes may still have been applied.
 fn settle_result(answer: &[u8], count: usize) -> SettleResult {
-    let response = v1::SettleResponse::decode(answer).ok();
-    match response.and_then(|response| response.fate) {
-        Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }))
-            if statuses.len() == count =>
-        {
-            let settled = Settled::decode(statuses, billed_micros);
-            settled.map_or(SettleResult::Unknown, |settled| SettleResult::Applied { settled, retried })
+    let Ok(v1::SettleResponse { fate: Some(fate) }) = v1::SettleResponse::decode(answer) else {
+        return SettleResult::Unknown;
+    };
+    match fate {
+        settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }) => {
+            match Settled::decode(statuses, billed_micros) {
+                Some(settled) if settled.len() == count => SettleResult::Applied { settled, retried },
+                _ => SettleResult::Unknown,
+            }
         }
-        Some(settle_response::Fate::Unavailable(why)) => SettleResult::NotApplied(why),
-        Some(settle_response::Fate::Settled(_)) | None => SettleResult::Unknown,
+        settle_response::Fate::Unavailable(why) => SettleResult::NotApplied(why),
     }
 }
 
-/// Settles the outcomes that other nodes have forwarded.
+/// Encodes the answer that [`settle_result`] decodes.
+fn encode_result(result: SettleResult) -> Bytes {
+    let fate = match result {
+        SettleResult::Applied { settled, retried } => {
+            let (statuses, billed_micros) = Settled::encode(&settled);
+            Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }))
+        }
+        SettleResult::NotApplied(why) => Some(settle_response::Fate::Unavailable(why)),
+        SettleResult::Unknown => None,
+    };
+    v1::SettleResponse { fate }.encode_to_vec().into()
+}
+
+/// Answers the requests of other nodes, most of which are forwarded outcomes. It does not keep a stopped router alive.
 pub(crate) struct PeerAnswerer {
     settler: Weak<Settler>,
     counters: Weak<Counters>,
@@ -171,48 +189,42 @@ impl Answerer for PeerAnswerer {
         let running = self.settler.upgrade().zip(self.counters.upgrade());
         let now = Instant::now();
         Box::pin(async move {
-            let result = match (running, v1::Question::decode(question).map(|asked| asked.question)) {
-                (None, _) => SettleResult::NotApplied("the node is stopping".into()),
-                (Some((settler, _)), Ok(Some(question::Question::Settle(settle)))) => {
-                    settler.settle_for_peer(settle, now).await
+            let Some((settler, counters)) = running else {
+                return encode_result(SettleResult::NotApplied("the node is stopping".into()));
+            };
+            match v1::Question::decode(question).map(|asked| asked.question) {
+                Ok(Some(question::Question::Settle(settle))) => {
+                    encode_result(settler.settle_for_peer(settle, now).await)
                 }
-                (Some((_, counters)), Ok(Some(question::Question::Count(count)))) => {
-                    return counters.count_forwarded(count).await.encode_to_vec().into();
+                Ok(Some(question::Question::Count(count))) => {
+                    counters.count_forwarded(count).await.encode_to_vec().into()
                 }
-                (Some(_), _) => {
+                _ => {
                     tracing::warn!(from, "another node sent a request that this version does not know");
-                    SettleResult::NotApplied("unknown question".into())
+                    encode_result(SettleResult::NotApplied("unknown question".into()))
                 }
-            };
-            let fate = match result {
-                SettleResult::Applied { settled, retried } => {
-                    let (statuses, billed_micros) = Settled::encode(&settled);
-                    Some(settle_response::Fate::Settled(v1::Settled { statuses, retried, billed_micros }))
-                }
-                SettleResult::NotApplied(why) => Some(settle_response::Fate::Unavailable(why)),
-                SettleResult::Unknown => None,
-            };
-            v1::SettleResponse { fate }.encode_to_vec().into()
+            }
         })
     }
 
     fn reads(&self, shard: ShardId) -> u64 {
-        self.settler
-            .upgrade()
-            .and_then(|settler| Some(settler.topology.shards.get(shard)?.opportunities()))
-            .unwrap_or_default()
+        let Some(settler) = self.settler.upgrade() else { return 0 };
+        settler.topology.shards.get(shard).map_or(0, |shard| shard.opportunities())
     }
 
     fn tasks(&self, shard: ShardId) -> u64 {
-        self.settler.upgrade().and_then(|settler| Some(settler.topology.shards.get(shard)?.steps())).unwrap_or_default()
+        let Some(settler) = self.settler.upgrade() else { return 0 };
+        settler.topology.shards.get(shard).map_or(0, |shard| shard.steps())
     }
 
     fn writes(&self, shard: ShardId) -> Option<u64> {
-        self.settler.upgrade().and_then(|settler| Some(settler.topology.shards.get(shard)?.writes()))
+        let settler = self.settler.upgrade()?;
+        Some(settler.topology.shards.get(shard)?.writes())
     }
 }
 
 impl Settler {
+    /// Settles outcomes that another node has forwarded. Their timeout counts from `now`, when they arrived.
     async fn settle_for_peer(&self, settle: v1::SettleRequest, now: Instant) -> SettleResult {
         let deadline = now + Duration::from_micros(settle.timeout_micros).min(TIMEOUT_MAX);
         let span = CallSpan::of_node(SETTLE, &settle.trace);

@@ -1,11 +1,14 @@
 //! When a replica that is new on its node may vote.
 //!
-//! A replica that was removed has lost its vote and the entries that it acknowledged. When the shard returns to the
-//! node, its new replica receives the log from the beginning, with old memberships in which the node votes, perhaps
-//! alone. Members that were down since then still believe these memberships. Therefore the new replica
-//! - starts with a vote for the leader that reported the removal, and so rejects all earlier leaders;
-//! - neither votes nor stands for election before its log contains a membership newer than the one that removed it (or
-//!   that one, if the node is a learner in it). Its log is then newer than that of any member that missed the removal.
+//! A replica that is removed from a node loses its vote and the entries that it acknowledged. If the shard later returns to
+//! that node, the new replica receives the log from the beginning. That log has old memberships in which the node is a
+//! voter, and members that were down since then still believe in them. Two rules keep these members and the new replica
+//! from electing an outdated leader:
+//!
+//! - The replica starts with a vote for the leader that reported the removal, and so rejects all earlier leaders.
+//! - The replica neither votes nor stands for election until its log has a newer membership than the one that removed it.
+//!   That membership itself is enough if the node is a learner in it. The replica's log is then newer than that of any
+//!   member that missed the removal.
 
 use std::io;
 
@@ -24,12 +27,11 @@ use crate::{
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Eligibility {
     node_id: NodeId,
-    /// Log index of the last membership that is known to exclude this node; 0: there is none.
+    /// The log index of the last membership that is known to exclude this node, or 0 if there is none.
     removed_at: u64,
 }
 
 impl Eligibility {
-    /// For a replica that starts now.
     pub(crate) fn new(node_id: NodeId, group: GroupId, directory: &Directory) -> Self {
         let removed_at = placed_elsewhere(node_id, group, directory).map_or(0, |replicas| replicas.membership_index);
         Self { node_id, removed_at }
@@ -50,14 +52,17 @@ pub(crate) async fn reject_former_leaders(
     directory: &Directory,
     log: &mut GroupLog,
 ) -> io::Result<()> {
-    let replicas = placed_elsewhere(node_id, log.group(), directory).filter(|replicas| replicas.confirmed_by != 0);
-    let Some(replicas) = replicas else { return Ok(()) };
+    let Some(replicas) = placed_elsewhere(node_id, log.group(), directory) else { return Ok(()) };
+    // No leader has reported the group's members yet, so there is no earlier leader to reject.
+    if replicas.confirmed_by == 0 {
+        return Ok(());
+    }
     let leader_id = LeaderId { term: replicas.confirmed_term, node_id: replicas.confirmed_by };
     log.save_vote(&Vote { leader_id, committed: false }).await
 }
 
-/// The replicas of a group, if the directory does not name this node as one that has it. A standby that has arrived has
-/// the membership that it arrived with, so that it may vote as soon as the log says so.
+/// The directory's record of a group's replicas, unless it lists this node among them. A standby that has got its copy
+/// is listed, so it may vote as soon as its log names it as a voter.
 fn placed_elsewhere(node_id: NodeId, group: GroupId, directory: &Directory) -> Option<&Replicas> {
     directory.replicas.get(&group.shard()?).filter(|replicas| !replicas.nodes.contains(&node_id))
 }

@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver, errors::Fatal};
+use openraft::{
+    Instant as _, ServerState, async_runtime::watch::WatchReceiver, errors::Fatal, metrics::RaftServerMetrics,
+};
 use tokio::{
     sync::watch,
     time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until},
@@ -40,7 +42,7 @@ pub(crate) fn is_alone(membership: &StoredMembership, me: NodeId) -> bool {
     members.next() == Some(me) && members.next().is_none()
 }
 
-/// Whether this node alone is a quorum.
+/// Whether this node is the only voter, and so a quorum by itself.
 pub(crate) fn is_quorum(membership: &StoredMembership, me: NodeId) -> bool {
     let mut voters = membership.voter_ids();
     voters.next() == Some(me) && voters.next().is_none()
@@ -56,45 +58,29 @@ pub(crate) struct Follow {
     pub(crate) leaders: Arc<LeaderTable>,
 }
 
+/// The state of a group at one moment.
+struct Observed {
+    term: u64,
+    leadership: Leadership,
+    /// When the leadership must be judged again, even if openraft reports no change.
+    check_at: Option<Instant>,
+    /// Whether this replica leads other members, and so has to send heartbeats.
+    has_followers: bool,
+}
+
 impl Follow {
-    /// Ends with the group.
+    /// Runs until the group stops. `applied_by` names the leader who wrote the last entry that this replica has applied.
     pub(crate) async fn run(self, mut applied_by: watch::Receiver<Option<LeaderId>>) {
         let mut server = self.raft.server_metrics();
         let mut heartbeats = heartbeats(self.gate.opened_at, self.group);
         loop {
-            let has_followers;
-            let (term, now, check_at) = {
+            let Observed { term, leadership, check_at, has_followers } = {
                 let metrics = server.borrow_watched();
-                let members = &metrics.membership_config;
-                let may_stand = self.eligibility.is_granted(members);
-                // Setting it wakes the group's core.
-                if self.raft.runtime_config().is_elect_enabled() != may_stand {
-                    self.raft.runtime_config().elect(may_stand);
-                }
-                let leading = metrics.state == ServerState::Leader;
-                has_followers = leading && !is_alone(members, self.node_id);
-                let term = metrics.vote.leader_id.term;
+                self.update_candidacy(&metrics.membership_config);
                 let applied = *applied_by.borrow_and_update();
-                let follows = |leader| Leadership::Follower { leader };
-                // A new leader first has to apply everything that was acknowledged before its term.
-                let is_ready = |node_id: &NodeId| applied == Some(LeaderId { term, node_id: *node_id });
-                if !leading {
-                    let others = metrics.current_leader.filter(|node| *node != self.node_id);
-                    (term, follows(others.filter(is_ready)), None)
-                } else if !is_ready(&self.node_id) {
-                    (term, follows(None), None)
-                } else if is_quorum(members, self.node_id) {
-                    (term, Leadership::Leader { term }, None)
-                } else {
-                    // Without a quorum this leader may have been replaced long ago.
-                    let now = Instant::now();
-                    match self.acknowledged().map(|at| at + LEASE).filter(|until| *until > now) {
-                        Some(until) => (term, Leadership::Leader { term }, Some(until)),
-                        None => (term, follows(None), Some(now + QUORUM_CHECK_EVERY)),
-                    }
-                }
+                self.observe(&metrics, applied)
             };
-            self.leaders.set_local(self.group, Some((term, now)));
+            self.leaders.set_local(self.group, Some((term, leadership)));
             let alive = tokio::select! {
                 changed = server.changed() => changed.is_ok(),
                 changed = applied_by.changed() => changed.is_ok(),
@@ -106,13 +92,51 @@ impl Follow {
             }
         }
         self.leaders.set_local(self.group, None);
-        // The machine may end first. The last state that the core published is final once the core has ended.
+        // The state machine may have ended before openraft's core task, which says why it stopped only when it ends too.
         while server.changed().await.is_ok() {}
         let running = self.raft.metrics().borrow_watched().running_state.clone();
         if let Some(why) = failure(running)
             && !self.gate.is_stopping()
         {
             self.gate.fatal.fail(format_args!("consensus of {} has stopped: {why}", self.group));
+        }
+    }
+
+    /// Lets openraft start elections only while this replica is eligible.
+    fn update_candidacy(&self, members: &StoredMembership) {
+        let may_stand = self.eligibility.is_granted(members);
+        // Each write of the setting wakes openraft's core task, so it is written only when it changes.
+        if self.raft.runtime_config().is_elect_enabled() != may_stand {
+            self.raft.runtime_config().elect(may_stand);
+        }
+    }
+
+    /// Decides who counts as the leader. Being elected is not enough. A leader must have applied an entry of its own term,
+    /// because only then has it applied all acknowledged writes, and it must still reach a quorum.
+    fn observe(&self, metrics: &RaftServerMetrics<TypeConfig>, applied_by: Option<LeaderId>) -> Observed {
+        let members = &metrics.membership_config;
+        let term = metrics.vote.leader_id.term;
+        let is_elected = metrics.state == ServerState::Leader;
+        let is_ready = |node_id: NodeId| applied_by == Some(LeaderId { term, node_id });
+        let has_followers = is_elected && !is_alone(members, self.node_id);
+        let no_leader =
+            Observed { term, leadership: Leadership::Follower { leader: None }, check_at: None, has_followers };
+        if !is_elected {
+            let leader = metrics.current_leader.filter(|node| *node != self.node_id && is_ready(*node));
+            return Observed { leadership: Leadership::Follower { leader }, ..no_leader };
+        }
+        if !is_ready(self.node_id) {
+            return no_leader;
+        }
+        let leadership = Leadership::Leader { term };
+        if is_quorum(members, self.node_id) {
+            return Observed { leadership, ..no_leader };
+        }
+        let now = Instant::now();
+        match self.acknowledged().map(|at| at + LEASE) {
+            Some(lease_end) if now < lease_end => Observed { leadership, check_at: Some(lease_end), ..no_leader },
+            // Without a quorum, this leader may have been replaced long ago.
+            _ => Observed { check_at: Some(now + QUORUM_CHECK_EVERY), ..no_leader },
         }
     }
 
@@ -124,7 +148,7 @@ impl Follow {
     }
 }
 
-/// Why a core has ended, from the last state that it published. `None`: it was shut down.
+/// Why openraft's core task has ended, from the last state that it published. Returns `None` after an orderly shutdown.
 fn failure(running: Result<(), Fatal<TypeConfig>>) -> Option<String> {
     match running {
         Err(Fatal::Stopped) => None,

@@ -18,9 +18,9 @@ use crate::{ArchiveLink, BackupError, Manifest, listing};
 
 /// The verified files that continue a backup. Shards are replayed one after the other, so that only one book is in memory.
 pub(crate) struct ArchiveReader {
-    /// Each file, with the place of each shard's part in it.
+    /// Each file, with the byte range of each shard's part in it.
     files: Vec<(PathBuf, Vec<Range<usize>>)>,
-    /// The latest state of the directory, with its latest records.
+    /// The latest state and records of the cluster's directory.
     pub(crate) cluster: v1::ReadClusterRecordsResponse,
     /// The name of the last file, if it is torn and has been left out.
     pub(crate) torn_file: Option<String>,
@@ -53,13 +53,14 @@ impl ArchiveReader {
         Ok(reader)
     }
 
+    /// Checks the next file, and takes from it what is newer about the cluster's directory.
     fn add(&mut self, path: PathBuf, file: &[u8], shards: usize) -> Result<(), String> {
         let layout = Layout::of(file)?;
         let cluster: v1::ReadClusterRecordsResponse = decode(&file[layout.cluster])?;
         if cluster.cluster_id != self.cluster.cluster_id || layout.shards.len() != shards {
             return Err("the file belongs to another cluster".into());
         }
-        // The backup has read the directory at its end, so its records can be newer than those of the first files.
+        // A backup reads the cluster's directory last, so its records can be newer than those of the archive's first files.
         if cluster.records.is_some() && cluster.revision > self.cluster.revision {
             self.cluster.records = cluster.records;
             self.cluster.revision = cluster.revision;
@@ -89,10 +90,12 @@ impl ArchiveReader {
     }
 }
 
+/// The highest number among the files of an archive, or `None` if it has no file.
 fn last_number(folder: &Path) -> io::Result<Option<u64>> {
     let mut last = None;
     for entry in fs::read_dir(folder)? {
-        last = last.max(entry?.file_name().to_str().and_then(file_number));
+        let number = entry?.file_name().to_str().and_then(file_number);
+        last = last.max(number);
     }
     Ok(last)
 }

@@ -23,7 +23,7 @@ pub struct Replay {
 pub struct ShardEntries(ShardBackup);
 
 impl Replay {
-    /// Reads the records of `ReadSnapshot`. They are those after the log entry `index`, and were requested at `begun_ms`.
+    /// Starts from the records of a snapshot. They show the book after the log entry `index`, and were requested at `begun_ms`.
     ///
     /// # Errors
     /// The records are damaged.
@@ -43,6 +43,7 @@ impl Replay {
     /// # Errors
     /// Entries are missing before the part, or this program does not know one of its commands.
     pub fn apply(&mut self, part: &v1::ReadLogResponse) -> Result<(), String> {
+        // The part covers the log entries from just after `after` up to `last`. Without `last`, it covers none.
         let Some(last) = part.last else { return Ok(()) };
         let after = part.after.unwrap_or(last);
         if after.index > self.index {
@@ -82,7 +83,7 @@ impl Replay {
 }
 
 impl ShardEntries {
-    /// The campaigns.
+    /// The encoded entries of the campaigns.
     pub fn campaigns(&self) -> impl ExactSizeIterator<Item = Vec<u8>> {
         self.0.campaigns(EntryForm::WithTokens).map(|campaign| campaign.encode_to_vec())
     }

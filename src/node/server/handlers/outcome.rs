@@ -1,4 +1,4 @@
-//! `OutcomeService`.
+//! The handlers of `OutcomeService`. They validate and admit reports and reversals, and pass them to the router.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
         let (metadata, _, request) = request.into_parts();
         let request = &request;
         api.answer(Method::Report, &metadata, "", |deadline| async move {
-            // Limits come first: a request with too many events could never be admitted.
+            // Validation comes first, because a request with too many events could never be admitted, however often it is sent.
             validate_scores::report(request).map_err(ApiError::Invalid)?;
             let _admitted = api.admit_events(request.events.len())?;
             let mut results = api.node.router().report(request, deadline).await;
@@ -36,6 +36,7 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
         api.answer(Method::Reverse, &metadata, "", |deadline| async move {
+            // A request names its plays either by their tokens or by their placement ids.
             let (field, count) = match (request.tokens.len(), request.placement_ids.len()) {
                 (tokens, 0) => ("tokens", tokens),
                 (0, ids) => ("placement_ids", ids),
