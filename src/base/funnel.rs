@@ -4,8 +4,6 @@ use std::ops::{AddAssign, Index, IndexMut};
 
 /// The time that the counts of a funnel cover.
 pub const WINDOW_MS: u64 = 600_000;
-/// The latest part of that window is also counted by itself, so that a busy surface shows a change at once.
-pub const LATEST_MS: u64 = 40_000;
 /// The name for traffic whose surface is invalid or not known. No valid surface has parentheses.
 pub const UNKNOWN_SURFACE: &str = "(unknown)";
 

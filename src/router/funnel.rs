@@ -8,7 +8,7 @@ mod cause;
 use std::collections::{BTreeMap, VecDeque};
 
 use andante_base::{
-    funnel::{LATEST_MS, STEPS, Step, StepCounts, UNKNOWN_SURFACE, WINDOW_MS},
+    funnel::{STEPS, Step, StepCounts, UNKNOWN_SURFACE, WINDOW_MS},
     records::{SurfaceFunnel, SurfaceList},
 };
 use parking_lot::Mutex;
@@ -115,7 +115,7 @@ impl Funnels {
             let surface = recent.entry(name.unwrap_or(UNKNOWN_SURFACE).to_owned()).or_default();
             surface.add(part, tally);
         }
-        recent.iter().map(|(name, surface)| surface.to_record(name, part)).collect()
+        recent.iter().map(|(name, surface)| surface.to_record(name)).collect()
     }
 }
 
@@ -131,19 +131,15 @@ impl Recent {
         }
     }
 
-    fn to_record(&self, name: &str, part: u64) -> SurfaceFunnel {
-        let sum_of_last = |length_ms: u64| {
-            let mut sum = StepCounts::default();
-            for (_, counts) in self.parts.iter().filter(|(number, _)| part - number < length_ms / PART_MS) {
-                sum += *counts;
-            }
-            sum.0.to_vec()
-        };
+    fn to_record(&self, name: &str) -> SurfaceFunnel {
+        let mut sum = StepCounts::default();
+        for (_, counts) in &self.parts {
+            sum += *counts;
+        }
         let causes = self.causes.each_ref().map(cause::commonest);
         SurfaceFunnel {
             surface: name.to_owned(),
-            counts: sum_of_last(WINDOW_MS),
-            latest_counts: sum_of_last(LATEST_MS),
+            counts: sum.0.to_vec(),
             causes: causes.iter().map(|cause| cause.map(Cause::text).unwrap_or_default()).collect(),
             campaigns_rest: matches!(causes[Step::Placements as usize], Some(Cause::Resting(_))),
         }
@@ -170,11 +166,10 @@ mod tests {
             let reported = StepCounts::of([(Step::Reports, 1)]);
             funnels.count_loss(Surface::Numbered(1), reported, Step::Billed, || Cause::ShortPlay(length_ms));
         }
-        let [radio] = &funnels.sample(&names, LATEST_MS)[..] else { panic!("there is not exactly one surface") };
+        let [radio] = &funnels.sample(&names, 4 * PART_MS)[..] else { panic!("there is not exactly one surface") };
         assert_eq!((&*radio.surface, &*radio.counts), ("radio", &[1, 0, 0, 0, 3, 0, 0, 0, 0][..]));
-        assert_eq!(radio.latest_counts, [0, 0, 0, 0, 3, 0, 0, 0, 0]);
         assert!(radio.causes[Step::Billed as usize].contains("187 ms"), "{radio:?}");
-        assert_eq!(funnels.sample(&names, LATEST_MS + WINDOW_MS), []);
+        assert_eq!(funnels.sample(&names, 4 * PART_MS + WINDOW_MS), []);
     }
 
     #[test]

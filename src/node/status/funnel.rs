@@ -51,7 +51,6 @@ fn has_collapsed(count: f64, usual: f64) -> bool {
 #[derive(Debug, Clone, Default)]
 struct Traffic {
     window: StepCounts,
-    latest: StepCounts,
     /// For each step, the cause from the node and the surface that have lost most, with the weight of that loss.
     causes: [(u64, String); STEPS],
     /// Whether that cause against placements is that the campaigns want none.
@@ -62,7 +61,6 @@ impl Traffic {
     fn add(&mut self, funnel: &SurfaceFunnel) {
         let counts = StepCounts::from_list(&funnel.counts);
         self.window += counts;
-        self.latest += StepCounts::from_list(&funnel.latest_counts);
         for (step, cause) in funnel.causes.iter().enumerate().take(STEPS).skip(1) {
             let loss = counts.0[step - 1] / counts.0[step].saturating_add(1);
             if !cause.is_empty() && loss >= self.causes[step].0 {

@@ -669,11 +669,9 @@ pub struct ReadConditionResponse {
 pub struct SurfaceFunnel {
     #[prost(string, tag = "1")]
     pub surface: ::prost::alloc::string::String,
-    /// The counts of the whole window, and those of its latest part.
+    /// The counts of the window.
     #[prost(uint64, repeated, tag = "2")]
     pub counts: ::prost::alloc::vec::Vec<u64>,
-    #[prost(uint64, repeated, tag = "3")]
-    pub latest_counts: ::prost::alloc::vec::Vec<u64>,
     /// The commonest reason for which traffic has failed to reach the step, or an empty text.
     #[prost(string, repeated, tag = "4")]
     pub causes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,

@@ -4,11 +4,11 @@
 //! counts only with its *quietest* ten minutes, so nights and the pauses between batches expect nothing.
 
 use andante_base::{
-    funnel::{LATEST_MS, Step, UNKNOWN_SURFACE, WINDOW_MS},
+    funnel::{Step, UNKNOWN_SURFACE, WINDOW_MS},
     records::{FunnelHistory, SurfaceHistory},
 };
 
-use super::{Collapse, Observed, Weight, has_collapsed, is_low};
+use super::{Collapse, Observed, Weight, has_collapsed};
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_HOURS: u64 = 24;
@@ -130,11 +130,8 @@ pub(super) fn collapses<'a>(observed: &Observed, history: &'a FunnelHistory) -> 
     let service_lacks = of_service.likely - observed.service.window[Step::Requests] as f64;
     let mut collapses = Vec::new();
     for (surface, past) in &history.surfaces {
-        let traffic = observed.surfaces.get(surface);
-        let requests = traffic.map_or(0, |traffic| traffic.window[Step::Requests]);
-        let latest = traffic.map_or(0, |traffic| traffic.latest[Step::Requests]);
+        let requests = observed.surfaces.get(surface).map_or(0, |traffic| traffic.window[Step::Requests]);
         let usual = expected(past);
-        let is_back = !is_low(latest as f64, usual.likely * LATEST_MS as f64 / WINDOW_MS as f64);
         let is_unusual = has_collapsed(requests as f64, usual.certain);
         // Otherwise the requests have only moved to another surface.
         let is_lost = service_lacks >= usual.likely / 2.0;
@@ -142,7 +139,7 @@ pub(super) fn collapses<'a>(observed: &Observed, history: &'a FunnelHistory) -> 
             let cause = why_silent(observed, history, usual);
             collapses.push(Collapse { surface: Some(surface), step: Step::Requests, weight, figures, cause });
         };
-        if has_collapsed(requests as f64, usual.likely) && !is_back {
+        if has_collapsed(requests as f64, usual.likely) {
             let figures = format!("there were {requests} in ten minutes, but about {:.0} are usual", usual.likely);
             let weight = match (is_unusual, is_lost) {
                 (true, true) => Weight::Certain,
@@ -167,12 +164,13 @@ fn why_silent(observed: &Observed, history: &FunnelHistory, usual: Usual) -> Str
         let past = history.surfaces.get(name);
         name != UNKNOWN_SURFACE && past.is_none_or(|past| observed.now_ms < past.first_ms + DAY_HOURS * HOUR_MS)
     };
-    let mut busy = observed.surfaces.iter().filter(|(_, traffic)| traffic.latest[Step::Requests] > 0);
-    match busy.find(|(name, _)| is_new(name)).filter(|_| usual.certain > 0.0) {
-        Some((name, _)) => format!("The new surface {name:?} has requests, so this one may have been renamed"),
-        None => {
-            "Little or no traffic arrives. Check that the rankers are running, and that their calls reach the cluster"
-                .into()
+    // Only an established surface can have been renamed.
+    if usual.certain > 0.0 {
+        for (name, traffic) in &observed.surfaces {
+            if traffic.window[Step::Requests] > 0 && is_new(name) {
+                return format!("The new surface {name:?} has requests, so this one may have been renamed");
+            }
         }
     }
+    "Little or no traffic arrives. Check that the rankers are running, and that their calls reach the cluster".into()
 }

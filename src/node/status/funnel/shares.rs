@@ -1,13 +1,12 @@
 //! Compares a step with its usual share of the step before it.
 //!
-//! Three spans of time are evidence. The latest seconds show a change on a busy surface, and the window shows one on an
-//! ordinary surface. The sum of all low windows in a row shows one on a quiet surface. That sum also keeps a finding about a
-//! daily log until the next log has come.
+//! The latest window shows a change on an ordinary surface. The sum of all low windows in a row shows one on a quiet surface.
+//! That sum also keeps a finding about a daily log until the next log has come.
 
 use std::{ops::RangeInclusive, sync::LazyLock};
 
 use andante_base::{
-    funnel::{LATEST_MS, Step, StepCounts, WINDOW_MS},
+    funnel::{Step, StepCounts, WINDOW_MS},
     records::{FunnelHistory, StepEvidence, StepHistory, SurfaceHistory},
     words,
 };
@@ -79,16 +78,9 @@ impl<'a> Judged<'a> {
         Self { step, before, assumed_share, usual_share, placements_for_each, traffic, observed, history }
     }
 
+    /// The evidence of the latest window.
     fn of_window(&self) -> StepEvidence {
-        self.evidence(&self.traffic.window, &self.observed.service.window, WINDOW_MS)
-    }
-
-    fn of_latest(&self) -> StepEvidence {
-        self.evidence(&self.traffic.latest, &self.observed.service.latest, LATEST_MS)
-    }
-
-    /// The evidence of a span in which the surface had these `counts`, and all surfaces together had those of the `service`.
-    fn evidence(&self, counts: &StepCounts, service: &StepCounts, span_ms: u64) -> StepEvidence {
+        let counts = &self.traffic.window;
         let input = counts[self.before] as f64;
         let output = counts[self.step] as f64;
         let expected = match self.usual_share {
@@ -100,24 +92,24 @@ impl<'a> Judged<'a> {
         let (due, due_everywhere) = match self.step {
             Step::Valid if self.observed.due.campaigns == 0 => (0.0, 0.0),
             Step::Placements if self.traffic.campaigns_rest => (0.0, 0.0),
-            Step::Candidates | Step::Placements => self.lacking_plays(expected - output, service, span_ms),
+            Step::Candidates | Step::Placements => self.lacking_plays(expected - output),
             Step::Unbilled if !self.could_overbill(counts) => (0.0, 0.0),
             _ => (expected, expected),
         };
         StepEvidence { input, output, expected, due, due_everywhere }
     }
 
-    /// The plays that the campaigns have missed in a span in which this step `lacks` some counts. The second number is the
+    /// The plays that the campaigns have missed in a window in which this step `lacks` some counts. The second number is the
     /// same if the whole service has placed far too little, and otherwise 0.
     ///
     /// The shares of candidates and placements also fall when a large campaign ends or reaches its daily cap. The campaigns
     /// that remain then still get what they are used to.
-    fn lacking_plays(&self, lacks: f64, service: &StepCounts, span_ms: u64) -> (f64, f64) {
+    fn lacking_plays(&self, lacks: f64) -> (f64, f64) {
         let Observed { due, now_ms, .. } = self.observed;
-        let windows = span_ms as f64 / WINDOW_MS as f64;
+        let service = &self.observed.service.window;
         let usual_requests = self.history.service.as_ref().and_then(|past| requests::mean_of_last_day(past, *now_ms));
         // A night may be quieter than the campaigns expect.
-        let served = usual_requests.map_or(windows, |usual| windows.min(service[Step::Requests] as f64 / usual));
+        let served = usual_requests.map_or(1.0, |usual| (service[Step::Requests] as f64 / usual).min(1.0));
         let plays = served * if self.usual_share.is_some() { due.usual } else { due.planned };
         if is_low(service[Step::Placements] as f64, plays) {
             return (plays, plays);
@@ -151,18 +143,8 @@ impl<'a> Judged<'a> {
     fn collapse(&self, past: Option<&StepHistory>) -> Option<(StepEvidence, String)> {
         let now_ms = self.observed.now_ms;
         let window = self.of_window();
-        let latest = self.of_latest();
-        // A surface that existed only by mistake gets no good traffic that could clear it.
-        let has_vanished = self.usual_share.is_none()
-            && latest.input == 0.0
-            && self.observed.service.latest[self.step] > self.traffic.latest[self.step];
-        if (self.step != Step::Played || self.is_all_skipped()) && !has_vanished {
-            if shows_collapse(&window) {
-                return Some((window, "in the last ten minutes".to_owned()));
-            }
-            if shows_collapse(&latest) {
-                return Some((latest, "in the last minute".to_owned()));
-            }
+        if shows_collapse(&window) && (self.step != Step::Played || self.is_all_skipped()) {
+            return Some((window, "in the last ten minutes".to_owned()));
         }
         let past = past.filter(|past| now_ms < past.until_ms.saturating_add(KEPT_MS))?;
         let shortfall = past.shortfall.filter(shows_collapse)?;
@@ -222,8 +204,7 @@ pub(super) fn collapses<'a>(observed: &'a Observed, history: &'a FunnelHistory) 
     collapses
 }
 
-/// Adds the window that has just ended to the past of a surface. A low window teaches nothing until a later one ends the
-/// shortfall.
+/// Adds the window that has just ended to the past of a surface. A low window does not change what is usual.
 pub(super) fn record(past: &mut SurfaceHistory, traffic: &Traffic, observed: &Observed, history: &FunnelHistory) {
     let now_ms = observed.now_ms;
     past.steps.resize(COMPARED.len(), StepHistory::default());
@@ -252,11 +233,11 @@ pub(super) fn record(past: &mut SurfaceHistory, traffic: &Traffic, observed: &Ob
             add_to_shortfall(past, window, if judged.step >= Step::Played { judged.cause() } else { "" }, now_ms);
             continue;
         }
-        let by_chance = end_shortfall(past).filter(|shortfall| !shows_collapse(shortfall)).unwrap_or_default();
+        end_shortfall(past);
         // A collapse that costs the campaigns nothing, or that has been accepted, shows a new usual share.
         let keep = if has_collapsed(window.output, window.expected) { 0.0 } else { KEEP };
-        past.usual_input = keep * (past.usual_input + by_chance.input) + window.input;
-        past.usual_output = keep * (past.usual_output + by_chance.output) + window.output;
+        past.usual_input = keep * past.usual_input + window.input;
+        past.usual_output = keep * past.usual_output + window.output;
     }
 }
 
@@ -274,9 +255,8 @@ fn add_to_shortfall(past: &mut StepHistory, window: StepEvidence, cause: &str, n
     cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].clone_into(&mut past.cause);
 }
 
-fn end_shortfall(past: &mut StepHistory) -> Option<StepEvidence> {
-    let StepHistory { usual_input, usual_output, shortfall, .. } = *past;
+fn end_shortfall(past: &mut StepHistory) {
+    let StepHistory { usual_input, usual_output, .. } = *past;
     let longest_gap_ms = past.longest_gap_ms.max(length_ms(past));
     *past = StepHistory { usual_input, usual_output, longest_gap_ms, ..StepHistory::default() };
-    shortfall
 }

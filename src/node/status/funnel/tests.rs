@@ -33,12 +33,14 @@ struct Service {
     /// The further reports of skips in each minute, and the minute of the node's latest restart.
     skips: u64,
     restarted: Option<u64>,
+    /// Whether the campaigns want no placements, as at their daily caps.
+    campaigns_rest: bool,
 }
 
 impl Service {
     fn observed(&self) -> Observed {
         let mut funnels = BTreeMap::new();
-        for (age, (surfaces, _)) in self.window.iter().rev().enumerate() {
+        for (surfaces, _) in &self.window {
             for (surface, [requests, valid, candidates, placements, played, billed]) in surfaces {
                 let heard = played + self.skips;
                 let reports = heard + self.unused;
@@ -47,9 +49,8 @@ impl Service {
                 let funnel = funnels.entry(*surface).or_insert_with(|| SurfaceFunnel {
                     surface: (*surface).to_owned(),
                     counts: vec![0; STEPS],
-                    latest_counts: counts.map(|count| if age == 0 { count * 2 / 3 } else { 0 }).into(),
                     causes: (0..STEPS).map(|step| format!("cause {step} on {surface}")).collect(),
-                    campaigns_rest: false,
+                    campaigns_rest: self.campaigns_rest,
                 });
                 for (sum, count) in funnel.counts.iter_mut().zip(&counts) {
                     *sum += count;
@@ -136,6 +137,27 @@ fn a_collapse_does_not_become_usual_within_days() {
         let findings = healthy.clone().play(3 * DAY, |_| minute.clone());
         assert!(findings[15..].iter().all(Option::is_some), "{minute:?}");
     }
+}
+
+#[test]
+fn a_share_that_stays_lower_for_good_becomes_usual_after_a_day() {
+    let findings = Service::after(HOUR, |_| radio(STEADY)).play(DAY + HOUR, |_| radio([60, 60, 300, 60, 60, 10]));
+    assert!(findings[15..DAY as usize].iter().all(Option::is_some));
+    assert_eq!(findings.last(), Some(&None));
+}
+
+#[test]
+fn campaigns_that_have_reached_their_daily_caps_raise_nothing() {
+    let mut service = Service { campaigns_rest: true, ..Service::after(HOUR, |_| radio(STEADY)) };
+    assert_eq!(service.play(HOUR, |_| radio([60, 60, 300, 0, 0, 0])).into_iter().flatten().next(), None);
+}
+
+#[test]
+fn the_remedy_of_a_long_billing_fault_does_not_look_like_overbilling() {
+    let healthy = |_| radio([60, 60, 300, 60, 60, 48]);
+    let mut service = Service::after(HOUR, healthy);
+    service.play(8 * HOUR, |_| radio([60, 60, 300, 60, 60, 13]));
+    assert_eq!(service.play(HOUR, healthy)[10..].iter().flatten().next(), None);
 }
 
 #[test]
