@@ -31,7 +31,7 @@ use crate::{
     explain::{Diagnosis, Hindrances, LostReason},
     pacing::{Pacer, Settings, Silence, StepInput},
     proto::{Checkpoint, Control, Counters, Grant, Holder, TrackPlays},
-    quality::{self, Qualities, refresh::Refresh, usual::UsualSkips},
+    quality::{Qualities, refresh::Refresh, usual::UsualSkips},
     score::{Throttle, Weights},
     traffic::{IDLE_MS, Shape},
 };
@@ -256,10 +256,7 @@ impl Controller {
     pub fn step(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> Decision {
         let now_ms = time.now_ms;
         let traffic = self.learn_traffic(time, campaign, seen);
-        let qualities = seen.plays.as_ref().map(|plays| {
-            self.pacer.set_quality(quality::of_campaign(plays, now_ms));
-            Qualities::of(plays, now_ms)
-        });
+        let qualities = seen.plays.as_ref().map(|plays| Qualities::of(plays, now_ms));
         let weights = self.pace(time, campaign, seen, traffic);
         let has_traffic = saved_candidates(&traffic) > 0;
         let status = (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms, campaign));
@@ -365,7 +362,7 @@ impl Controller {
         let before = std::mem::replace(&mut self.counters, campaign.counters);
         let after = campaign.counters;
         self.pacer.set_paid_plays(paid_plays(campaign));
-        self.pacer.set_nodes(self.sharing.nodes(), self.quiet_ms(time.now_ms, campaign));
+        self.pacer.set_nodes(self.sharing.nodes());
         let ever_expired = |counters: Counters| counters.expired + counters.billed_late;
         let (expired, silent) =
             if ever_expired(after) > ever_expired(before) { self.expired(campaign) } else { (0, 0) };
@@ -557,8 +554,6 @@ pub fn restore_pacer(campaign: &CampaignState, week: Arc<Shape>) -> Pacer {
     };
     pacer.set_paid_plays(paid_plays(campaign));
     pacer.was_changed(campaign.updated_ms);
-    // The plays have faded up to their latest outcome. The first step lets them fade until now.
-    pacer.set_quality(quality::of_campaign(&UsualSkips::default().compare(&campaign.tracks), 0));
     pacer
 }
 

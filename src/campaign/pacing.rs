@@ -86,9 +86,6 @@ const GAPS_MEMORY: f64 = 10.0;
 /// Opportunities of one step whose values are known.
 pub const SAMPLES: usize = 16;
 
-/// A follower's cell that issues no tokens reports when it has counted this many opportunities.
-pub const QUIET_OPPORTUNITIES: u64 = 64;
-
 /// Tracks that are held back keep at most this share of their candidates. Together they get at most as many placements
 /// as this share of the budget pays for.
 const PROBE_SHARE: f64 = 0.05;
@@ -241,12 +238,9 @@ impl Contests {
 pub struct Pacer {
     settings: Settings,
     mu: f64,
-    quality: f64,
     protection: Protection,
     /// The nodes that bid for the campaign.
     nodes: usize,
-    /// How long other nodes may wait before they report their traffic.
-    quiet_ms: u64,
     means: Means,
     ratios: Ratios,
     contests: Contests,
@@ -284,10 +278,8 @@ impl Pacer {
     pub fn new(settings: Settings, shape: Arc<Shape>) -> Self {
         Pacer {
             mu: START_MU,
-            quality: 1.0,
             protection: Protection::default(),
             nodes: 1,
-            quiet_ms: 0,
             means: Means::default(),
             ratios: Ratios::default(),
             contests: Contests::default(),
@@ -295,7 +287,7 @@ impl Pacer {
             share: BillableShare::new(settings.expected_billable_share),
             peak_share: PeakShare::default(),
             silence: SilenceWatch::default(),
-            traffic: Traffic::new(shape, settings.flight_ms(), None),
+            traffic: Traffic::new(shape, settings.flight_ms()),
             surge: Surge::default(),
             flow: Ratio::default(),
             gaps: Ratio::default(),
@@ -330,11 +322,6 @@ impl Pacer {
         }
     }
 
-    /// Sets the factor on all scores. See [`crate::quality::of_campaign`].
-    pub fn set_quality(&mut self, quality: f64) {
-        self.quality = quality;
-    }
-
     /// Sets the plays that were billed and not reversed. They earn protection.
     pub fn set_paid_plays(&mut self, plays: u64) {
         self.protection.paid_plays = plays;
@@ -366,19 +353,9 @@ impl Pacer {
         (self.last.holds.late_micros, self.last.day.map_or(0, |day| day.holds.late_micros))
     }
 
-    /// Sets how many nodes bid for the campaign, and how long the followers among them may wait before they report their
-    /// traffic. The nodes share the credit of the throttle.
-    pub fn set_nodes(&mut self, nodes: usize, quiet_ms: u64) {
-        (self.nodes, self.quiet_ms) = (nodes, quiet_ms);
-    }
-
-    /// The opportunities that followers may have counted and not yet reported, if traffic is as expected.
-    fn unreported(&self, now_ms: u64) -> f64 {
-        if self.nodes < 2 {
-            return 0.0;
-        }
-        let expected = self.traffic.expected(now_ms.saturating_sub(self.quiet_ms), now_ms).unwrap_or(0.0);
-        expected.min((QUIET_OPPORTUNITIES * (self.nodes as u64 - 1)) as f64)
+    /// Sets how many nodes bid for the campaign. They share the credit of the throttle.
+    pub fn set_nodes(&mut self, nodes: usize) {
+        self.nodes = nodes;
     }
 
     /// One step: learns from what happened, plans the multiplier, and returns the weights to score with until the next
@@ -424,7 +401,7 @@ impl Pacer {
         {
             // An estimate comes in lumps, which must not look like a surge.
             let counted = input.within_reach() + input.out_of_reach.min(expected as u64);
-            self.surge.observe(counted, expected, self.unreported(input.now_ms));
+            self.surge.observe(counted, expected);
         }
         self.traffic.observe(input.now_ms, input.opportunities);
         if self.last.now_ms > 0 {
@@ -484,13 +461,12 @@ impl Pacer {
         } else {
             (1.0, self.settings.price_micros.max(1) as f64)
         };
-        let value_scale = self.quality / value;
         // A bid reserves nothing, so a campaign can bid for every candidate until it knows its traffic.
         let offer_mu = if self.traffic.is_known() { self.mu } else { 0.0 };
         Weights {
             mu: self.mu,
             offer_mu,
-            value_scale,
+            value_scale: 1.0 / value,
             price_scale: 1.0 / price,
             boost_cap: self.settings.boost_cap,
             relevance_floor: self.settings.relevance_floor,

@@ -111,18 +111,6 @@ impl FromIterator<(u64, Quality)> for Qualities {
     }
 }
 
-/// The factor on all scores of a campaign, which decides between campaigns. Streams and saves raise it, and skips lower
-/// it. It is 1 without plays.
-pub fn of_campaign(tracks: &[TrackPlays], now_ms: u64) -> f64 {
-    let mut liked = FACTOR_PRIOR;
-    let mut disliked = FACTOR_PRIOR;
-    for recent in tracks.iter().map(|plays| Recent::of(plays, now_ms)) {
-        liked += recent.plays - recent.skips + recent.saves;
-        disliked += recent.skips;
-    }
-    (2.0 * liked / (liked + disliked)).max(FACTOR_BOUNDS.0)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -176,16 +164,6 @@ mod tests {
         assert!(!quality(&played(disliked, 250, 1, 100), 0).is_held_back(MARGIN));
     }
 
-    #[test]
-    fn a_campaigns_factor_follows_its_streams_skips_and_saves() {
-        let factor = |skips_of_ten| of_campaign(&played(Vec::new(), 100, skips_of_ten, 0), 0);
-        assert_eq!((of_campaign(&[], 0), factor(5)), (1.0, 1.0));
-        assert!(factor(9) < 0.5 && factor(1) > 1.5);
-        let mut saved = played(Vec::new(), 100, 5, 0);
-        record(&mut saved, 1, Change::Saved, 0, 0);
-        assert!(of_campaign(&saved, 0) > 1.0);
-    }
-
     proptest! {
         #[test]
         fn any_reports_give_a_bounded_quality(
@@ -200,7 +178,6 @@ mod tests {
             for now_ms in [0, now_ms] {
                 let Quality { factor, excess_skips, .. } = quality(&tracks, now_ms);
                 prop_assert!((0.1..=2.0).contains(&factor) && (0.0..1.0).contains(&excess_skips));
-                prop_assert!((0.1..=2.0).contains(&of_campaign(&tracks, now_ms)));
             }
         }
     }

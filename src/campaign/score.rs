@@ -7,7 +7,7 @@ pub struct Weights {
     pub mu: f64,
     /// The multiplier for bids. It is 0 until the campaign has measured its traffic, and `mu` from then on.
     pub offer_mu: f64,
-    /// Worth of one unit of value: learned quality over the running mean of values.
+    /// Worth of one unit of value: 1 over the running mean of values.
     pub value_scale: f64,
     /// Normalised price of one micro: 1 over the running mean of prices.
     pub price_scale: f64,

@@ -2,7 +2,7 @@
 //!
 //! The shape has 24 x 7 hours (UTC). It starts from what is known of the campaign's markets and is learned hour by
 //! hour; the level (opportunities per millisecond of an average hour) follows within a tenth of the flight, at most
-//! a day, so that a forecast wrong by a factor of two corrects itself early.
+//! a day, so that a change of traffic is noticed early.
 //!
 //! A pause counts whether or not the campaign's actor was running. Only a small part of an unusually long one counts, because
 //! an outage says little about the traffic after it. If requests come in batches, their [`rhythm`] takes the place of the level.
@@ -32,9 +32,6 @@ const MIN_WINDOW_MS: f64 = 2_000.0;
 
 /// Longest memory of the level: a day, so that nights and days are both in it.
 const MAX_WINDOW_MS: f64 = 86_400_000.0;
-
-/// A forecast counts as if it had been observed for this share of the flight.
-const PRIOR_SHARE_OF_FLIGHT: f64 = 0.01;
 
 /// Of the time before a campaign's first opportunity, only this much counts. Its tracks may not have been released yet.
 const BEFORE_FIRST_MAX_MS: u64 = 60_000;
@@ -191,9 +188,9 @@ impl Ratio {
 }
 
 impl Traffic {
-    /// Without observations. `level` is a forecast of the opportunities per millisecond of an average hour.
-    pub fn new(prior: Arc<Shape>, flight_ms: u64, level: Option<f64>) -> Self {
-        let mut traffic = Traffic {
+    /// Traffic of which nothing is known but the `prior` shape of its week.
+    pub fn new(prior: Arc<Shape>, flight_ms: u64) -> Self {
+        Traffic {
             shape: prior.clone(),
             prior,
             flight_ms,
@@ -204,17 +201,12 @@ impl Traffic {
             is_restored: false,
             rhythm: Rhythm::default(),
             batches: None,
-        };
-        if let Some(level) = level.filter(|l| l.is_finite() && *l > 0.0) {
-            let mass = flight_ms as f64 * PRIOR_SHARE_OF_FLIGHT;
-            traffic.level = Ratio { count: level * mass, mass };
         }
-        traffic
     }
 
     /// Continues from stored parts.
     pub fn restore(prior: Arc<Shape>, flight_ms: u64, parts: &Parts) -> Self {
-        let mut traffic = Traffic::new(prior, flight_ms, None);
+        let mut traffic = Traffic::new(prior, flight_ms);
         let Ratio { count, mass } = parts.level;
         if count.is_finite() && mass.is_finite() && count >= 0.0 && mass >= 0.0 {
             traffic.level = parts.level;
@@ -507,20 +499,8 @@ mod tests {
     }
 
     #[test]
-    fn a_forecast_wrong_by_two_is_corrected_within_a_tenth_of_the_flight() {
-        for factor in [0.5, 2.0] {
-            let mut traffic = Traffic::new(Arc::new(Shape::flat()), 7 * DAY_MS, Some(0.001 * factor));
-            for minute in 0..=(7 * 24 * 6) {
-                traffic.observe(MONDAY_MS + minute * 60_000, 60);
-            }
-            let expected = traffic.expected(MONDAY_MS, MONDAY_MS + HOUR_MS).unwrap();
-            assert!((expected / 3600.0 - 1.0).abs() < 0.1, "{expected}");
-        }
-    }
-
-    #[test]
     fn only_a_part_of_an_outage_counts_whether_or_not_the_actor_was_running() {
-        let mut traffic = Traffic::new(Arc::new(Shape::flat()), DAY_MS, None);
+        let mut traffic = Traffic::new(Arc::new(Shape::flat()), DAY_MS);
         for second in 0..7200 {
             traffic.observe(MONDAY_MS + second * 1000, 10);
         }
@@ -540,7 +520,7 @@ mod tests {
     #[test]
     fn nights_without_requests_and_the_pauses_of_sparse_traffic_count_in_full() {
         for (case, every_minutes, hours_a_day, count) in [("nights", 1, 14, 10), ("sparse", 360, 24, 1)] {
-            let mut traffic = Traffic::new(Arc::new(Shape::flat()), 7 * DAY_MS, None);
+            let mut traffic = Traffic::new(Arc::new(Shape::flat()), 7 * DAY_MS);
             for minute in (0..6 * 24 * 60).step_by(every_minutes).filter(|minute| minute / 60 % 24 < hours_a_day) {
                 traffic.observe(MONDAY_MS + minute * 60_000, count);
             }
@@ -553,7 +533,7 @@ mod tests {
     #[test]
     fn the_pauses_between_batches_are_not_outages() {
         for (every_s, lasts_s) in [(300, 1), (300, 60), (1_800, 600)] {
-            let mut traffic = Traffic::new(Arc::new(Shape::flat()), 7 * DAY_MS, None);
+            let mut traffic = Traffic::new(Arc::new(Shape::flat()), 7 * DAY_MS);
             for second in (0..86_400).filter(|second| second % every_s < lasts_s) {
                 traffic.observe(MONDAY_MS + second * 1000, 100);
             }
@@ -566,7 +546,7 @@ mod tests {
     #[test]
     fn the_shape_of_the_day_is_learned_and_survives_a_change_of_leader() {
         let truth = Shape::from_weights(&day_shape());
-        let mut traffic = Traffic::new(Arc::new(Shape::flat()), 28 * DAY_MS, None);
+        let mut traffic = Traffic::new(Arc::new(Shape::flat()), 28 * DAY_MS);
         let mut now = MONDAY_MS;
         while now < MONDAY_MS + 7 * DAY_MS {
             now += 60_000;

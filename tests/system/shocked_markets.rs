@@ -152,7 +152,9 @@ fn an_outage_is_not_taken_for_the_pause_of_a_batch() {
 
 #[test]
 fn a_campaign_spreads_what_it_missed_in_a_pause_over_the_rest_of_its_flight() {
-    for (case, from_hour, until_hour) in [("a weekend", 24, 72), ("an early outage", 2, 14), ("a late launch", 2, 74)] {
+    for (case, from_hour, until_hour) in
+        [("a weekend", 24, 72), ("an early outage", 2, 14), ("a late launch", 2, 74), ("a trial run", 1, 10)]
+    {
         let shocks = Shocks { outage_ms: Some(from_hour * HOUR_MS..until_hour * HOUR_MS), ..Shocks::default() };
         let options = Options { optimum_slates: 5_000, reports: Reports::Complete, ..market(7, shocks) };
         let (delivered, found) = play(case, &options);

@@ -57,7 +57,6 @@ pub(super) fn money(
             settled_micros,
             holds: Holds {
                 late_micros: silence.late_today_micros,
-                missing_micros: silence.missing_today_micros,
                 ..holds(campaign, currents.clone(), Some(day.number))
             },
         });

@@ -10,10 +10,7 @@
 //! A node calls each leader once a second anyway. A report that asks for nothing waits for that *regular call*, so that
 //! the calls between two nodes do not grow with their campaigns.
 
-use crate::{
-    explain::NO_TRAFFIC_MS,
-    pacing::{QUIET_OPPORTUNITIES, SAMPLES},
-};
+use crate::{explain::NO_TRAFFIC_MS, pacing::SAMPLES};
 
 /// A flight that has traffic throughout gets at least this many steps.
 const STEPS_MIN: u64 = 1_000;
@@ -23,6 +20,8 @@ pub const BUSY_INTERVAL_MAX_MS: u64 = 1_000;
 pub const CALL_EVERY_MS: u64 = BUSY_INTERVAL_MAX_MS;
 /// Longest interval of a cell below its threshold. It grows in proportion to the threshold.
 const SLOW_INTERVAL_MAX_MS: u64 = 30_000;
+/// A quiet follower reports when it has counted this many opportunities.
+pub const QUIET_OPPORTUNITIES: u64 = 64;
 /// A quiet follower that has traffic throughout reports at least this often in a flight.
 const QUIET_REPORTS_MIN: u64 = 100;
 /// Longest interval of a quiet follower. With a longer one, the leader could conclude that the campaign has no traffic.

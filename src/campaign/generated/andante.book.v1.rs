@@ -3173,9 +3173,6 @@ pub struct TrafficCycle {
     /// The opportunities of both.
     #[prost(float, tag = "3")]
     pub count: f32,
-    /// The opportunities of the pause.
-    #[prost(float, tag = "4")]
-    pub pause_count: f32,
 }
 /// The tokens of a campaign that can no longer bill.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3186,12 +3183,6 @@ pub struct PastTokens {
     /// All tokens that stopped billing up to this time have been counted, in UTC milliseconds.
     #[prost(uint64, tag = "2")]
     pub until_ms: u64,
-    /// The day of the latest token.
-    #[prost(uint32, tag = "3")]
-    pub day: u32,
-    /// The silent tokens of that day.
-    #[prost(uint64, tag = "4")]
-    pub silent_on_day: u64,
 }
 /// Tokens that were issued one after the other, and whose hold times have ended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

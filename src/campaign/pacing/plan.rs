@@ -38,8 +38,6 @@ const HASTE_MIN: f64 = 0.25;
 
 /// The plan allows for a last batch that is smaller than usual by this share.
 const BATCH_DOUBT: f64 = 0.3;
-/// An allowance has at most this share of a batch's tokens, because a crash strands it for the rest of the batch.
-const ALLOWANCE_SHARE_OF_BATCH: f64 = 0.125;
 
 /// A campaign is throttled when it is ahead by this share of its budget.
 const LEAD: f64 = 0.04;
@@ -210,10 +208,11 @@ impl Plan<'_> {
     /// Tokens that the plan hands out within `life_ms`.
     pub(super) fn tokens_within(&self, life_ms: u64) -> u64 {
         let now_ms = self.reached_ms(self.pacer.last.now_ms);
-        let life_ms = self.pacer.traffic.batches().map_or(life_ms, |batches| {
-            let share = (life_ms as f64 / batches.batch_ms).min(ALLOWANCE_SHARE_OF_BATCH);
-            life_ms.max((share * batches.period_ms) as u64)
-        });
+        // During a batch, the plan's time passes faster than the clock's.
+        let life_ms = match self.pacer.traffic.batches() {
+            Some(batches) => life_ms.max(((life_ms as f64 / batches.batch_ms).min(1.0) * batches.period_ms) as u64),
+            None => life_ms,
+        };
         let shape = self.pacer.traffic.shape();
         let rest = shape.mass(now_ms, self.horizon_ms(now_ms));
         let life = shape.mass(now_ms, now_ms.saturating_add(life_ms).min(self.settings.end_ms));

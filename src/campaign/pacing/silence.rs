@@ -60,8 +60,6 @@ pub struct Silence {
     pub late_today_micros: u64,
     /// The price of the plays whose reports are missing, and which can no longer bill.
     pub missing_micros: u64,
-    /// The part of it that belongs to the current day.
-    pub missing_today_micros: u64,
     /// The part of `late_micros` that is only assumed, because the shard has not seen reports come so late.
     pub assumed_micros: u64,
     /// The highest share of a gap's expected plays that is only assumed, among the gaps beyond the watermark.
@@ -201,9 +199,6 @@ impl SilenceWatch {
             if final_ms(&tokens) > past.until_ms {
                 past.cohorts.push(cohort(&tokens));
                 join(&mut past.cohorts, PAST_COHORTS_MAX, f64::EPSILON);
-                let before = if past.day == tokens.day { past.silent_on_day } else { 0 };
-                past.silent_on_day = before.saturating_add(tokens.silent.into());
-                past.day = tokens.day;
             }
         }
         past.until_ms = past.until_ms.max(until_ms);
@@ -268,9 +263,7 @@ impl Reading<'_> {
                 late_today_micros += micros;
             }
         }
-        let (missing, missing_chance) = self.missing_plays(share);
-        let silent_today = if Some(self.past.day) == day { self.past.silent_on_day } else { 0 };
-        let missing_today = missing.min(silent_today as f64 * missing_chance);
+        let missing = self.missing_plays(share);
         let closed = counters.billed + counters.released + counters.expired;
         let has_window = spec.late_window_ms > 0;
         let is_often_silent = has_window && ever_expired(counters) as f64 >= OFTEN_SILENT * closed as f64;
@@ -284,7 +277,6 @@ impl Reading<'_> {
             late_micros: late_micros as u64,
             late_today_micros: late_today_micros as u64,
             missing_micros: (missing * spec.price_micros as f64) as u64,
-            missing_today_micros: (missing_today * spec.price_micros as f64) as u64,
             assumed_micros: (late_micros - learned_micros).max(0.0) as u64,
             assumed_share: open_gaps.map(|gap| self.assumed_share(gap, share)).fold(0.0, f64::max) as f32,
             late_chance,
@@ -352,16 +344,15 @@ impl Reading<'_> {
         !is_overdue && self.now_ms.saturating_sub(issued_ms) < MISSING_MAX_MS
     }
 
-    /// The plays of the past tokens beyond the watermark, and the chance of the latest silent one.
-    fn missing_plays(&self, known: KnownShare) -> (f64, f64) {
+    /// The plays of the past tokens beyond the watermark.
+    fn missing_plays(&self, known: KnownShare) -> f64 {
         let from_ms = self.now_ms.saturating_sub(MISSING_MAX_MS);
         let mut plays = 0.0;
-        let mut chance = 0.0;
         for cohort in self.past.cohorts.iter().filter(|cohort| cohort.until_ms > self.watermark.at_ms.max(from_ms)) {
             let recent_part = (cohort.until_ms - from_ms) as f64 / (cohort.until_ms - cohort.from_ms).max(1) as f64;
-            chance = self.watermark.gap_at(cohort.until_ms).map_or(0.0, |gap| self.chance_in(gap, known));
+            let chance = self.watermark.gap_at(cohort.until_ms).map_or(0.0, |gap| self.chance_in(gap, known));
             plays += cohort.silent as f64 * chance * recent_part.min(1.0);
         }
-        (plays, chance)
+        plays
     }
 }

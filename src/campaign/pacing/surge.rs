@@ -16,11 +16,10 @@ pub(super) struct Surge {
 }
 
 impl Surge {
-    /// Counts the opportunities of a time in which the `expected` number should have come. Other nodes usually hold back
-    /// `unreported` ones, which may all arrive at once without being a surge.
-    pub(super) fn observe(&mut self, opportunities: u64, expected: f64, unreported: f64) {
+    /// Counts the opportunities of a time in which the `expected` number should have come.
+    pub(super) fn observe(&mut self, opportunities: u64, expected: f64) {
         if !self.was_seen() {
-            self.excess = (self.excess + opportunities as f64 - USUAL_MAX * expected).max(-USUAL_MAX * unreported);
+            self.excess = (self.excess + opportunities as f64 - USUAL_MAX * expected).max(0.0);
         }
     }
 
@@ -36,23 +35,11 @@ mod tests {
     #[test]
     fn twice_the_traffic_is_no_surge_but_a_hundred_times_is_and_stays_one() {
         let mut surge = Surge::default();
-        (0..1_000).for_each(|_| surge.observe(200, 100.0, 0.0));
-        surge.observe(5, 0.05, 0.0);
+        (0..1_000).for_each(|_| surge.observe(200, 100.0));
+        surge.observe(5, 0.05);
         assert!(!surge.was_seen());
-        (0..2).for_each(|_| surge.observe(5, 0.05, 0.0));
-        surge.observe(1, 100.0, 0.0);
+        (0..2).for_each(|_| surge.observe(5, 0.05));
+        surge.observe(1, 100.0);
         assert!(surge.was_seen());
-    }
-
-    #[test]
-    fn steady_traffic_that_is_reported_in_batches_is_no_surge() {
-        for (unreported, batch, is_surge) in [(0.0, 50, true), (50.0, 50, false), (50.0, 500, true)] {
-            let mut surge = Surge::default();
-            for _ in 0..10 {
-                (0..49).for_each(|_| surge.observe(1, 2.0, unreported));
-                surge.observe(batch, 2.0, unreported);
-            }
-            assert_eq!(surge.was_seen(), is_surge, "{unreported} {batch}");
-        }
     }
 }

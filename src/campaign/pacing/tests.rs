@@ -299,7 +299,7 @@ fn the_nodes_share_the_lead_that_a_large_budget_may_have() {
     let mut pacer = warm();
     let alone = pacer.weights().throttle;
     assert!((3_500.0..3_530.0).contains(&alone.credit), "{alone:?}");
-    pacer.set_nodes(5, 0);
+    pacer.set_nodes(5);
     assert_eq!(pacer.weights().throttle.credit, alone.credit / 10.0);
 }
 

@@ -6,7 +6,6 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use andante_campaign::{
-    controller::schedule::quiet_ms,
     day::DAY_MS,
     goal::Goal,
     pacing::{DaySpend, Holds, Pacer, Settings, StepInput},
@@ -89,7 +88,7 @@ impl Flight {
             plan_from_micros: 0,
         };
         let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
-        pacer.set_nodes(case.nodes, quiet_ms(case.flight_ms, case.nodes, case.flight_ms));
+        pacer.set_nodes(case.nodes);
         let nodes = vec![Node { weights: pacer.weights(), wins: 0, unreported: StepInput::default() }; case.nodes];
         let rng = StdRng::seed_from_u64(case.seed);
         let billed = vec![0; (case.flight_ms / DAY_MS + 2) as usize];

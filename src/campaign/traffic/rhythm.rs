@@ -24,9 +24,8 @@ const BEGINNING_SHARE: f64 = 0.03;
 const BEGINNING_MIN: f64 = 3.0;
 /// The pause of a batch lasts at least this many times as long as the batch, which no quiet night does.
 const PAUSE_RATIO: f64 = 2.0;
-/// If pauses repeat and have at most this share of the traffic, they may be as short as this.
-const EMPTY_PAUSE_SHARE: f32 = 0.01;
-const EMPTY_PAUSE_RATIO: f64 = 0.85;
+/// Repeated batches count until the traffic of all cycles has lasted so long that the pauses are only this share of it.
+const REPEATED_PAUSE_RATIO: f64 = 0.85;
 /// Traffic that has lasted longer than this before a single pause was no batch.
 const FIRST_BATCH_MAX_MS: f64 = 12.0 * HOUR_MS as f64;
 /// A single cycle shows a rhythm only if it is this short, or if it lasts about one, two or seven days. Any other one must
@@ -119,12 +118,7 @@ impl Rhythm {
         if state.cycles.len() >= CYCLES {
             state.cycles.remove(0);
         }
-        state.cycles.push(TrafficCycle {
-            batch_ms: batch_ms as f32,
-            pause_ms: pause_ms as f32,
-            count: count as f32,
-            pause_count: pause_count as f32,
-        });
+        state.cycles.push(TrafficCycle { batch_ms: batch_ms as f32, pause_ms: pause_ms as f32, count: count as f32 });
         state.length_ms = rise_ms;
         state.count = rise_count;
     }
@@ -149,7 +143,7 @@ impl Rhythm {
             }
             several => {
                 2 * several >= cycles.len()
-                    && repeated_pauses_ms(cycles) >= EMPTY_PAUSE_RATIO * busy_ms
+                    && repeated_pauses_ms(cycles) >= REPEATED_PAUSE_RATIO * busy_ms
                     && self.0.count <= GROWTH_MAX * most(|cycle| cycle.count)
             }
         };
@@ -190,8 +184,7 @@ impl Rhythm {
 }
 
 fn is_batch(cycle: &TrafficCycle) -> bool {
-    let is_empty = cycle.pause_count <= EMPTY_PAUSE_SHARE * cycle.count;
-    f64::from(cycle.pause_ms / cycle.batch_ms) >= if is_empty { EMPTY_PAUSE_RATIO } else { PAUSE_RATIO }
+    f64::from(cycle.pause_ms / cycle.batch_ms) >= PAUSE_RATIO
 }
 
 fn may_be_first_batch(cycle: &TrafficCycle, flight_ms: u64) -> bool {

@@ -1,8 +1,8 @@
 //! A follower's cell and the leader's cell, with guidance in place of an actor.
 
 use andante_campaign::{
+    controller::schedule::QUIET_OPPORTUNITIES,
     controller::{schedule::CALL_EVERY_MS, sharing::TrafficUpdate},
-    pacing::QUIET_OPPORTUNITIES,
     score::Throttle,
 };
 
