@@ -35,7 +35,7 @@ use crate::{
     score::{Throttle, Weights},
     traffic::{IDLE_MS, Shape},
 };
-use grants::{Current, Grantable, grant, money, presumed_currents};
+use grants::{Current, Grantable, grant, presumed_currents, with_money};
 use schedule::FIRST_STEP_THRESHOLD;
 use sharing::{Sharing, TrafficUpdate};
 
@@ -233,6 +233,7 @@ impl Controller {
             skips_counted: skipped(campaign),
             grants_in_flight: false,
             last_traffic_ms: time.now_ms,
+            // Without a checkpoint, the time is set back so that the first one is due soon.
             last_checkpoint_ms: match control {
                 Some(_) => time.now_ms,
                 None => (time.now_ms + FIRST_CHECKPOINT_MS).saturating_sub(CHECKPOINT_EVERY_MS),
@@ -258,49 +259,82 @@ impl Controller {
         let traffic = self.learn_traffic(time, campaign, seen);
         let qualities = seen.plays.as_ref().map(|plays| Qualities::of(plays, now_ms));
         let weights = self.pace(time, campaign, seen, traffic);
-        let has_traffic = saved_candidates(&traffic) > 0;
-        let status = (now_ms >= seen.status_at_ms + STATUS_EVERY_MS).then(|| self.status(now_ms, campaign));
+        let mut status = None;
+        if now_ms >= seen.status_at_ms + STATUS_EVERY_MS {
+            status = Some(self.status(now_ms, campaign));
+        }
+
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
-        let idle_at_ms = self.expected_until_ms(now_ms, campaign).max(self.last_traffic_ms + IDLE_MS);
+        let rest = self.plan_rest(time, campaign, seen, usable);
+        if rest.awaits_holds {
+            // What becomes of those tokens must reach the actor's last checkpoint, even if no traffic follows.
+            self.unsaved = self.unsaved.max(1);
+        }
+
         let has_demand = traffic.has_demand() || seen.claim_waits;
         let need = Need { has_demand, has_allowance: usable.is_some(), runs_out: seen.runs_out };
         let grants = self.plan_grants(time, campaign, need);
-        let quiet_ms = self.quiet_ms(now_ms, campaign);
-        let token_throttle = self.pacer.token_throttle();
-        let is_quiet = now_ms >= idle_at_ms && usable.is_none();
-        let reading_ms = seen.silence.due_ms;
-        let awaits_holds = is_quiet && reading_ms.is_some() && self.has_unread_tokens(now_ms, campaign, seen);
-        if awaits_holds {
-            // The last checkpoint must have what becomes of them.
-            self.unsaved = self.unsaved.max(1);
+        assert!(grants.iter().all(|grant| grant.n > 0), "a grant asks for at least one token");
+
+        let mut checkpoint = None;
+        if saved_candidates(&traffic) > 0 && self.is_checkpoint_due(now_ms, campaign) {
+            checkpoint = Some(self.checkpoint(now_ms));
         }
-        let wake_ms = match usable {
-            Some(allowance) => wake_ms(campaign, time.today, allowance.issue_until_ms + 1),
-            None if awaits_holds => u64::MAX,
-            None => idle_at_ms,
-        };
         Decision {
             weights,
             qualities,
-            guidance: Guidance { quiet_ms, refused: self.sharing.refused(), token_throttle },
+            guidance: Guidance {
+                quiet_ms: self.quiet_ms(now_ms, campaign),
+                refused: self.sharing.refused(),
+                token_throttle: self.pacer.token_throttle(),
+            },
             seal: seen.allowance.is_some() && usable.is_none(),
             grants,
             capped_until_ms: self.capped_until_ms(time, campaign),
-            checkpoint: (has_traffic && self.is_checkpoint_due(now_ms, campaign)).then(|| self.checkpoint(now_ms)),
-            wake_ms: wake_ms.min(reading_ms.unwrap_or(u64::MAX)),
-            idle: is_quiet && !awaits_holds,
+            checkpoint,
+            wake_ms: rest.wake_ms,
+            idle: rest.is_idle,
             status,
             traffic,
         }
     }
 
+    /// Decides what the actor does if no further traffic comes. `usable` is the leader's allowance, if it can still issue
+    /// tokens.
+    fn plan_rest(
+        &self,
+        time: StepTime,
+        campaign: &CampaignState,
+        seen: &Observation,
+        usable: Option<OwnAllowance>,
+    ) -> Rest {
+        let now_ms = time.now_ms;
+        let next_reading_ms = seen.silence.due_ms.unwrap_or(u64::MAX);
+        if let Some(allowance) = usable {
+            let expired_ms = wake_ms(campaign, time.today, allowance.issue_until_ms + 1);
+            return Rest { wake_ms: expired_ms.min(next_reading_ms), is_idle: false, awaits_holds: false };
+        }
+        let idle_at_ms = self.expected_until_ms(now_ms, campaign).max(self.last_traffic_ms + IDLE_MS);
+        let is_quiet = now_ms >= idle_at_ms;
+        if is_quiet && seen.silence.due_ms.is_some() && self.has_unread_tokens(now_ms, campaign, seen) {
+            return Rest { wake_ms: next_reading_ms, is_idle: false, awaits_holds: true };
+        }
+        Rest { wake_ms: idle_at_ms.min(next_reading_ms), is_idle: is_quiet, awaits_holds: false }
+    }
+
     /// Whether the pacer has yet to learn from issued tokens at the end of their hold time.
     fn has_unread_tokens(&self, now_ms: u64, campaign: &CampaignState, seen: &Observation) -> bool {
-        let unused = seen.allowance.filter(|own| own.current.issued == 0).map(|own| own.current.number);
-        let mut issued =
-            campaign.open.values().chain(campaign.closed.values()).filter(|of| of.n > 0 && Some(of.number) != unused);
-        campaign.is_eligible(now_ms)
-            && issued.any(|allowance| allowance.bills_until_ms() > Some(self.pacer.read_until_ms()))
+        if !campaign.is_eligible(now_ms) {
+            return false;
+        }
+        for allowance in campaign.open.values().chain(campaign.closed.values()) {
+            let unused = Current { number: allowance.number, issued: 0 };
+            let has_issued = allowance.n > 0 && !seen.allowance.is_some_and(|own| own.current == unused);
+            if has_issued && allowance.bills_until_ms() > Some(self.pacer.read_until_ms()) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Records that the entry with the latest grants was applied or has failed. Until then steps return no grants.
@@ -310,18 +344,20 @@ impl Controller {
 
     /// The checkpoint to store when the actor ends, if the pacer has seen traffic since the previous one.
     pub fn final_checkpoint(&mut self, now_ms: u64) -> Option<Checkpoint> {
-        (self.unsaved > 0).then(|| self.checkpoint(now_ms))
+        if self.unsaved > 0 { Some(self.checkpoint(now_ms)) } else { None }
     }
 
-    /// Tells the cells when no grant can come although the ledger has free money.
+    /// The value of [`Decision::capped_until_ms`]. It tells the cells that no grant can come although money is free.
     fn capped_until_ms(&self, time: StepTime, campaign: &CampaignState) -> u64 {
         let price_micros = campaign.spec.price_micros;
         let grantable = Grantable::new(&self.pacer, campaign, time.today);
-        match time.today {
-            Some(today) if grantable.day_micros < price_micros => today.day.ends_ms,
-            _ if grantable.budget_micros < price_micros && campaign.free_micros() >= price_micros => AWAITS_LATE_PLAYS,
-            _ => 0,
+        if let Some(today) = time.today
+            && grantable.day_micros < price_micros
+        {
+            return today.day.ends_ms;
         }
+        let is_kept_for_late_plays = grantable.budget_micros < price_micros && campaign.free_micros() >= price_micros;
+        if is_kept_for_late_plays { AWAITS_LATE_PLAYS } else { 0 }
     }
 
     /// Adds up the traffic of all nodes, and updates each node's share of it.
@@ -341,8 +377,8 @@ impl Controller {
         traffic
     }
 
-    /// Compares the plays of the campaign's tracks with what is usual, for the next step's [`Observation`]. The result is
-    /// `None` unless the plays are new or have faded, or something else is usual.
+    /// Compares the skips of the campaign's tracks with the usual ones, for the next step's [`Observation`]. The result is
+    /// `None` if the previous comparison still holds, because neither the plays nor the usual skips have changed much.
     pub fn compare_plays(
         &mut self,
         now_ms: u64,
@@ -354,60 +390,69 @@ impl Controller {
 
     /// Gives the pacer the traffic, the new outcomes and the ledger, and returns its weights.
     fn pace(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation, traffic: StepInput) -> Weights {
+        let now_ms = time.now_ms;
         if campaign.revision != self.revision {
-            (self.revision, self.revision_since_ms) = (campaign.revision, time.now_ms);
+            self.revision = campaign.revision;
+            self.revision_since_ms = now_ms;
             self.pacer.set(Settings::from(campaign));
-            self.pacer.was_changed(campaign.updated_ms.min(time.now_ms));
+            self.pacer.was_changed(campaign.updated_ms.min(now_ms));
         }
-        let before = std::mem::replace(&mut self.counters, campaign.counters);
-        let after = campaign.counters;
         self.pacer.set_paid_plays(paid_plays(campaign));
         self.pacer.set_nodes(self.sharing.nodes());
-        let ever_expired = |counters: Counters| counters.expired + counters.billed_late;
-        let (expired, silent) =
-            if ever_expired(after) > ever_expired(before) { self.expired(campaign) } else { (0, 0) };
+
+        let before = std::mem::replace(&mut self.counters, campaign.counters);
+        let after = campaign.counters;
+        let has_expired = after.ever_expired() > before.ever_expired();
+        let expired = if has_expired { self.expired(campaign) } else { Expired::default() };
         self.closed_until_ms = time.shard_time_ms;
-        if time.now_ms < campaign.spec.start_ms {
-            // The pacer must not take the silence before the flight for low traffic.
+        if now_ms < campaign.spec.start_ms {
+            // The pacer must not mistake the silence before the flight for low traffic.
             return self.pacer.weights();
         }
-        // A skipped token counts as unbilled at once. It must not count again when it is released or expires. If it
-        // bills after all, the next unbilled token is not counted instead.
-        let skipped = skipped(campaign);
-        let not_billing = after.released.saturating_sub(before.released) + expired + skipped;
-        let unbilled = not_billing.saturating_sub(self.skips_counted);
-        self.skips_counted = skipped + self.skips_counted.saturating_sub(not_billing);
-        let currents = seen.allowance.map(|own| own.current).into_iter().chain(self.sharing.currents());
-        let currents = currents.chain(presumed_currents(campaign, time.now_ms, |holder| self.runs(holder)));
-        // A late play has counted already, with the chance that it had when its token expired.
-        let in_time = |counters: Counters| counters.billed.saturating_sub(counters.billed_late);
-        let billed = in_time(after).saturating_sub(in_time(before));
-        let awaited = silent.min(unbilled) as f64 * seen.silence.late_chance;
-        self.pacer.count_pause(time.now_ms, &before, campaign.updated_ms);
-        self.pacer.step(&money(
-            campaign,
-            time.today,
-            currents,
-            seen.silence,
-            StepInput { now_ms: time.now_ms, billed, unbilled, awaited, ..traffic },
-        ))
+
+        let released = after.released.saturating_sub(before.released);
+        let unbilled = self.count_unbilled(released + expired.skipped + expired.silent, skipped(campaign));
+        // A late play is left out. It has counted already, with the chance that it had when its token expired.
+        let billed = after.billed_in_time().saturating_sub(before.billed_in_time());
+        let awaited = expired.silent.min(unbilled) as f64 * seen.silence.late_chance;
+        let input = StepInput { now_ms, billed, unbilled, awaited, ..traffic };
+
+        let mut currents = Vec::from_iter(seen.allowance.map(|own| own.current));
+        currents.extend(self.sharing.currents());
+        currents.extend(presumed_currents(campaign, now_ms, |holder| self.runs(holder)));
+        self.pacer.count_pause(now_ms, &before, campaign.updated_ms);
+        self.pacer.step(&with_money(input, campaign, time.today, &currents, seen.silence))
     }
 
-    /// Counts the issued tokens that expired since the previous step, and those of them that were not skipped.
+    /// Returns how many further tokens the pacer should count as unbilled. Since the previous step, `ended` tokens were
+    /// released or have expired. `skipped` tokens were reported as skipped, and still hold their money.
+    ///
+    /// A skipped token counts at once, so it must not count again when it ends. If it bills after all, the next unbilled
+    /// token is not counted instead.
+    fn count_unbilled(&mut self, ended: u64, skipped: u64) -> u64 {
+        let not_billing = ended + skipped;
+        let unbilled = not_billing.saturating_sub(self.skips_counted);
+        let billed_after_all = self.skips_counted.saturating_sub(not_billing);
+        self.skips_counted = skipped + billed_after_all;
+        unbilled
+    }
+
+    /// Counts the issued tokens that have expired since the previous step.
     ///
     /// Running processes have returned their unissued tokens before the closing. An allowance of a lost process closes
     /// with all its tokens, whether they were issued or not, so only its skipped tokens count.
-    fn expired(&self, campaign: &CampaignState) -> (u64, u64) {
-        let closed = campaign.closed.values().filter(|a| a.closed_ms > self.closed_until_ms);
-        let mut skipped = 0;
-        let mut silent = 0;
-        for allowance in closed {
-            skipped += u64::from(allowance.skipped());
+    fn expired(&self, campaign: &CampaignState) -> Expired {
+        let mut expired = Expired::default();
+        for allowance in campaign.closed.values() {
+            if allowance.closed_ms <= self.closed_until_ms {
+                continue;
+            }
+            expired.skipped += u64::from(allowance.skipped());
             if self.runs(&allowance.holder) {
-                silent += u64::from(allowance.outstanding().saturating_sub(allowance.skipped()));
+                expired.silent += u64::from(allowance.outstanding().saturating_sub(allowance.skipped()));
             }
         }
-        (skipped + silent, silent)
+        expired
     }
 
     /// Whether the holder's process is known to run.
@@ -415,21 +460,20 @@ impl Controller {
         is_same_process(holder, &self.holder) || self.sharing.knows(holder)
     }
 
+    /// The grants for the leader and for other nodes. There are none while an earlier entry with grants is undecided,
+    /// because their numbers depend on its result.
     fn plan_grants(&mut self, time: StepTime, campaign: &CampaignState, need: Need) -> Vec<Grant> {
         if self.grants_in_flight {
             return Vec::new();
         }
         let book_now_ms = time.now_ms.max(time.shard_time_ms);
         let own = self.own_grant(time, book_now_ms, campaign, need);
-        let mut grants = Vec::from_iter(own);
-        grants.extend(self.sharing.grants(
-            &self.pacer,
-            campaign,
-            time.today,
-            own.as_ref(),
-            book_now_ms,
-            self.life_max_ms,
-        ));
+        let of_others =
+            self.sharing.grants(&self.pacer, campaign, time.today, own.as_ref(), book_now_ms, self.life_max_ms);
+        let grants: Vec<Grant> = own.into_iter().chain(of_others).collect();
+        for (number, grant) in (campaign.next_allowance..=u32::MAX).zip(&grants) {
+            assert_eq!(grant.number, number, "the book accepts only consecutive numbers");
+        }
         self.grants_in_flight = !grants.is_empty();
         grants
     }
@@ -461,6 +505,7 @@ impl Controller {
         self.last_traffic_ms + unreported_ms + ((EXPECTED_GAPS * gap_ms) as u64).min(EXPECTED_MAX_MS)
     }
 
+    /// How long followers may put off their reports.
     fn quiet_ms(&self, now_ms: u64, campaign: &CampaignState) -> u64 {
         let start_ms = campaign.spec.start_ms;
         let end_ms = campaign.spec.end_ms;
@@ -476,7 +521,8 @@ impl Controller {
     }
 
     fn checkpoint(&mut self, now_ms: u64) -> Checkpoint {
-        (self.last_checkpoint_ms, self.unsaved) = (now_ms, 0);
+        self.last_checkpoint_ms = now_ms;
+        self.unsaved = 0;
         let control = Control { learned: Some(self.counters), ..self.pacer.checkpoint() };
         Checkpoint {
             campaign: self.campaign,
@@ -493,7 +539,7 @@ impl Controller {
             billable_share: self.pacer.billable_share(),
             claimed_share: self.pacer.claimed_share(),
             stranded_micros: self.pacer.stranded_micros(),
-            late_micros: self.pacer.late_micros().0.min(campaign.ledger.free_micros()),
+            late_micros: self.pacer.late_micros().min(campaign.ledger.free_micros()),
             diagnosis,
             hindrances: self.pacer.count_hindrance(&diagnosis, campaign.updated_ms),
             at_ms: now_ms,
@@ -505,22 +551,21 @@ impl Controller {
 /// the unissued tokens are returned before the allowance closes.
 fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 {
     let is_midnight = campaign.spec.daily_cap_micros > 0 && today.is_some_and(|today| today.day.ends_ms == ends_ms);
-    let spread_ms = if is_midnight { MIDNIGHT_SPREAD_MS.min(campaign.spec.hold_ms / 2) } else { 1 };
+    if !is_midnight {
+        return ends_ms;
+    }
+    // The key is a hash, so it spreads the campaigns evenly.
+    let spread_ms = MIDNIGHT_SPREAD_MS.min(campaign.spec.hold_ms / 2);
     ends_ms + (campaign.key >> 32) % spread_ms
 }
 
 /// The candidates of a step that are a reason for a checkpoint. A campaign that loses all of them before they become
 /// opportunities needs checkpoints too, because they keep its hindrances and its protection credit.
 fn saved_candidates(traffic: &StepInput) -> u64 {
-    match traffic.opportunities {
-        0 => {
-            traffic.lost[LostReason::RelevanceFloor]
-                + traffic.lost[LostReason::Organic]
-                + traffic.spared
-                + traffic.displaced
-        }
-        opportunities => opportunities,
+    if traffic.opportunities > 0 {
+        return traffic.opportunities;
     }
+    traffic.lost[LostReason::RelevanceFloor] + traffic.lost[LostReason::Organic] + traffic.spared + traffic.displaced
 }
 
 fn is_same_process(one: &Holder, other: &Holder) -> bool {
@@ -535,6 +580,25 @@ fn paid_plays(campaign: &CampaignState) -> u64 {
 /// The skipped tokens whose money is still reserved.
 fn skipped(campaign: &CampaignState) -> u64 {
     campaign.open.values().map(|allowance| u64::from(allowance.skipped())).sum()
+}
+
+/// What an actor does if no further traffic comes.
+struct Rest {
+    /// When it steps again, in UTC milliseconds.
+    wake_ms: u64,
+    /// Whether it can end now.
+    is_idle: bool,
+    /// Whether it stays only to learn what becomes of tokens that are still on hold.
+    awaits_holds: bool,
+}
+
+/// Issued tokens that have expired without billing.
+#[derive(Default)]
+struct Expired {
+    /// Those that were reported as skipped.
+    skipped: u64,
+    /// Those without any report.
+    silent: u64,
 }
 
 /// The facts that decide whether the leader's cell needs a grant.
@@ -568,7 +632,7 @@ pub fn take_over(
 ) -> (Weights, Option<Grant>) {
     let traffic = StepInput { now_ms, ..StepInput::default() };
     let currents = presumed_currents(campaign, now_ms, |other| is_same_process(other, &holder));
-    let weights = pacer.step(&money(campaign, today, currents.into_iter(), Silence::default(), traffic));
+    let weights = pacer.step(&with_money(traffic, campaign, today, &currents, Silence::default()));
     (weights, grant(&pacer, holder, 1.0, campaign, today, now_ms, life_max_ms))
 }
 

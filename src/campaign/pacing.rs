@@ -1,15 +1,15 @@
 //! Paces a campaign's spend over its flight.
 //!
-//! An opportunity is worth `v` (relevance on the scale of its source, x quality) and costs `z` (price), both normalised
-//! by running means. The campaign bids where `v > mu * z`. The multiplier `mu` is planned anew at each step:
+//! An opportunity has a value `v` and a price `z`, both relative to their running means. The campaign bids if
+//! `v > mu * z`. Each step plans the multiplier `mu` anew:
 //!
-//! - `rho`, what may be spent per opportunity: the budget, less settled, less what open holds and tokens in [`silence`]
-//!   are expected to bill, over the traffic expected until the end. So settles, closings and outages correct the plan.
-//!   A small budget is also pulled towards its plan, and any budget is throttled when it is ahead ([`plan`]).
-//! - `mu` lets those opportunities pass that cost `rho` per opportunity, the best ones: how values are distributed is
-//!   learned from the latest opportunities ([`ratios`]). Billable share and the share of contests that the campaign
-//!   wins count: who wins every second one bids for twice as many. So does the ratio of tokens to winning bids
-//!   ([`claims`]).
+//! 1. The [`plan`] computes `rho`, the money that may be spent per opportunity. That is the rest of the budget, divided by
+//!    the opportunities that are expected until the end. The rest excludes what open holds and tokens in [`silence`] are
+//!    expected to bill. Billings, closings and outages therefore correct the plan by themselves.
+//! 2. A histogram of the latest opportunities ([`ratios`]) shows the value per price above which they cost `rho` on
+//!    average. That threshold gives `mu`. It allows for lost contests, for bids that get no token ([`claims`]), and for
+//!    placements that do not bill. For example, a campaign that wins every second contest bids twice as often.
+//! 3. A throttle stops the bids of a campaign that is ahead of its plan.
 //!
 //! In a request with a slate, `v` is inversely proportional to the boost that the candidate needs, so the threshold is
 //! also the campaign's boost (see [`Weights::boost`]).
@@ -61,29 +61,29 @@ use ratios::Ratios;
 use silence::SilenceWatch;
 use surge::Surge;
 
-/// Accepted opportunities after which older ones have a third of their weight in the share of contests won.
+/// After this many contests, the older ones have a third of their weight in the share of contests won.
 const CONTESTS_MEMORY: f64 = 50.0;
 
 /// Contests that count as won before the first one.
 const CONTESTS_PRIOR: f64 = 2.0;
 
-/// Lowest share of won contests that the plan makes up for: nobody can bid for more than all opportunities, and a
-/// campaign that wins again would spend too much until it has noticed.
+/// The lowest share of won contests that the plan makes up for. With a lower one, a campaign would overspend when its
+/// rivals leave and it suddenly wins again.
 const LEAST_WON: f64 = 0.05;
 
-/// `mu` of a campaign without history: it takes what is better than average.
+/// The `mu` of a new campaign. It lets the opportunities pass that are better than average.
 const START_MU: f64 = 1.0;
 
-/// Bounds of `mu`: far beyond what real value and price distributions need, near enough to come back from.
+/// The bounds of `mu`. Real values and prices stay far within them, and they keep odd input from making `mu` extreme.
 const MU_BOUNDS: (f64, f64) = (1e-4, 1e4);
 
 /// Memory of the running means, in opportunities.
 const MEANS_MEMORY: f64 = 200_000.0;
 
-/// Opportunities that the usual time between them remembers.
+/// The usual time between opportunities is a mean over about this many steps with traffic.
 const GAPS_MEMORY: f64 = 10.0;
 
-/// Opportunities of one step whose values are known.
+/// A step learns the values of at most this many opportunities. The others are only counted.
 pub const SAMPLES: usize = 16;
 
 /// Tracks that are held back keep at most this share of their candidates. Together they get at most as many placements
@@ -250,15 +250,15 @@ pub struct Pacer {
     silence: SilenceWatch,
     traffic: Traffic,
     surge: Surge,
-    /// Money of takes over time, remembered for as long as it is reserved.
+    /// The money of issued tokens per millisecond. Its memory is about as long as that money stays reserved.
     flow: Ratio,
-    /// Times between opportunities, by step, and their logarithms: one night is no reason to expect the next one.
+    /// The number of gaps between opportunities, and the sum of their logarithms. One long night hardly moves that mean.
     gaps: Ratio,
     funnel: Funnel,
     hindrances: Hindrances,
     /// Only an opt-in uses it.
     uptake: Uptake,
-    /// When there were opportunities last; 0: never.
+    /// The time of the latest step with opportunities, or 0.
     last_seen_ms: u64,
     last: LastStep,
 }
@@ -314,7 +314,7 @@ impl Pacer {
         self.settings = settings;
     }
 
-    /// Lets pass what these weights do, until it has planned by itself: they may be newer than its checkpoint.
+    /// Adopts the threshold of these weights until the pacer's next plan, because they may be newer than its checkpoint.
     pub fn go_on_from(&mut self, weights: &Weights) {
         let threshold = weights.mu * weights.price_scale / weights.value_scale;
         if threshold.is_finite() {
@@ -338,19 +338,25 @@ impl Pacer {
         self.silence.update(book, campaign, day, now_ms)
     }
 
-    /// It has read the allowances whose hold times have ended up to this time.
+    /// The pacer has learned from all allowances whose hold times have ended by this time.
     pub(crate) fn read_until_ms(&self) -> u64 {
         self.silence.past().until_ms
     }
 
-    /// The campaign was changed at this time, and may have been paused or exhausted before.
+    /// Notes that the campaign was changed at this time. It may have been paused or exhausted before, so the time up to
+    /// then does not count as a lack of traffic.
     pub(crate) fn was_changed(&mut self, at_ms: u64) {
         self.traffic.skip_until(at_ms);
     }
 
-    /// The money that late plays are expected to bill: in all, and for the current day.
-    pub(crate) fn late_micros(&self) -> (u64, u64) {
-        (self.last.holds.late_micros, self.last.day.map_or(0, |day| day.holds.late_micros))
+    /// The money that late plays are expected to bill.
+    pub(crate) fn late_micros(&self) -> u64 {
+        self.last.holds.late_micros
+    }
+
+    /// The part of it that counts against the current day's cap.
+    pub(crate) fn late_today_micros(&self) -> u64 {
+        self.last.day.map_or(0, |day| day.holds.late_micros)
     }
 
     /// Sets how many nodes bid for the campaign. They share the credit of the throttle.
@@ -358,8 +364,8 @@ impl Pacer {
         self.nodes = nodes;
     }
 
-    /// One step: learns from what happened, plans the multiplier, and returns the weights to score with until the next
-    /// one.
+    /// Learns from what has happened since the previous step, and plans the multiplier. Returns the weights to score with
+    /// until the next step.
     pub fn step(&mut self, input: &StepInput) -> Weights {
         self.peak_share.observe(self.share.mean(), input.now_ms, self.settings.hold_ms);
         self.share.observe(input.billed, input.unbilled);
@@ -376,7 +382,9 @@ impl Pacer {
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
         // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more bids.
         self.claims.observe(input.wins(), input.takes + input.throttled, elapsed_ms, self.settings.flight_ms());
-        if input.billed > 0 || self.last.now_ms > 0 && settled_micros > self.last.settled_micros {
+        // Only the ledger shows a late billing. The first step has no earlier ledger to compare with.
+        let has_settled_more = self.last.now_ms > 0 && settled_micros > self.last.settled_micros;
+        if input.billed > 0 || has_settled_more {
             self.funnel.observe_billing(now_ms);
         }
         self.last = LastStep { now_ms, settled_micros, open_micros, holds, day };
@@ -399,7 +407,7 @@ impl Pacer {
             && self.traffic.batches().is_none()
             && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
         {
-            // An estimate comes in lumps, which must not look like a surge.
+            // Candidates out of reach are counted by weighted samples. One heavy sample must not look like a surge.
             let counted = input.within_reach() + input.out_of_reach.min(expected as u64);
             self.surge.observe(counted, expected);
         }
@@ -411,11 +419,12 @@ impl Pacer {
         }
     }
 
-    /// Learns from opportunities.
+    /// Learns the values and prices of a step's opportunities, and how many of their contests were won.
     fn learn(&mut self, input: &StepInput) {
         let count = input.opportunities as f64;
         let sampled_micros = input.price_sum_micros * (input.within_reach() as f64 / count);
-        if self.ratios.observe(input.samples(), count, sampled_micros / count) {
+        let was_outdated = self.ratios.observe(input.samples(), count, sampled_micros / count);
+        if was_outdated {
             self.means = Means::default();
         }
         self.means.observe(count, input.value_sum, input.price_sum_micros);
@@ -435,7 +444,7 @@ impl Pacer {
         self.last_seen_ms = input.now_ms;
     }
 
-    /// Sets `mu` so that takes cost `rho_micros` per opportunity.
+    /// Sets `mu` so that the issued tokens cost `rho_micros` per opportunity on average.
     fn aim(&mut self, rho_micros: f64) {
         if let Some(ratio) = self.ratios.threshold(rho_micros / self.placed_share()) {
             self.set_threshold(ratio);
@@ -447,20 +456,21 @@ impl Pacer {
         self.contests.share() * self.claims.mean()
     }
 
-    /// Sets `mu` so that opportunities with more value per micro pass.
+    /// Sets `mu` so that an opportunity passes if its value per micro exceeds `ratio`.
     fn set_threshold(&mut self, ratio: f64) {
         let Weights { value_scale, price_scale, .. } = self.weights();
         self.mu = (ratio * value_scale / price_scale).clamp(MU_BOUNDS.0, MU_BOUNDS.1);
     }
 
-    /// What to score with now.
+    /// The weights with which the cells should score now.
     pub fn weights(&self) -> Weights {
         // Without history an opportunity of value 1 at the campaign's price counts as average.
-        let (value, price) = if self.means.count > 0.0 {
-            (positive(self.means.value_sum / self.means.count), self.mean_price_micros())
-        } else {
-            (1.0, self.settings.price_micros.max(1) as f64)
-        };
+        let mut value = 1.0;
+        let mut price = self.settings.price_micros.max(1) as f64;
+        if self.means.count > 0.0 {
+            value = positive(self.means.value_sum / self.means.count);
+            price = positive(self.means.price_sum_micros / self.means.count);
+        }
         // A bid reserves nothing, so a campaign can bid for every candidate until it knows its traffic.
         let offer_mu = if self.traffic.is_known() { self.mu } else { 0.0 };
         Weights {
@@ -480,9 +490,10 @@ impl Pacer {
     /// The probability that a track which is held back competes for a candidate anyway. The limit by the budget is needed
     /// because the threshold falls when a campaign has no other tracks.
     fn probe_chance(&self) -> f64 {
-        let held_per_ms =
-            self.funnel.held_back_per_ms().filter(|rate| *rate > 0.0 && self.settings.goal != Goal::OptIn);
-        let Some(held_per_ms) = held_per_ms else { return PROBE_SHARE };
+        let held_per_ms = match self.funnel.held_back_per_ms() {
+            Some(rate) if rate > 0.0 && self.settings.goal != Goal::OptIn => rate,
+            _ => return PROBE_SHARE,
+        };
         let plays_per_ms = self.plays(self.settings.goal.amount() as f64) / self.settings.flight_ms() as f64;
         let placed_per_ms = held_per_ms * self.ratios.passing_share() * self.placed_share();
         PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
@@ -502,10 +513,6 @@ impl Pacer {
     /// The plays that this money pays for.
     fn plays(&self, micros: f64) -> f64 {
         micros / self.settings.price_micros.max(1) as f64
-    }
-
-    fn mean_price_micros(&self) -> f64 {
-        positive(self.means.price_sum_micros / self.means.count)
     }
 
     /// Price of a delivery, micros.
@@ -539,8 +546,8 @@ impl Pacer {
         self.plans().map(|plan| plan.tokens_within(life_ms)).fold(u64::MAX, u64::min)
     }
 
-    /// Mean time between two takes from now on, milliseconds: as planned, and not less than between two opportunities
-    /// that it wins.
+    /// The mean time between two issued tokens from now on. It follows the plan, unless the campaign wins opportunities
+    /// more seldom than that.
     pub fn mean_ms_between_takes(&self) -> f64 {
         if self.settings.goal == Goal::OptIn {
             return self.uptake.ms_between_takes();
@@ -645,7 +652,7 @@ impl Pacer {
     }
 }
 
-/// A mean to divide by; 1 if it is none.
+/// Returns the mean if one can divide by it, and otherwise 1.
 fn positive(mean: f64) -> f64 {
     if mean > 0.0 && mean.is_finite() { mean } else { 1.0 }
 }

@@ -72,18 +72,17 @@ impl View {
     ) -> SampledBid {
         let factor = scattered(track_quality.quality, draw);
         let weights = &self.weights;
-        let wanted_boost;
-        let allowed_boost;
-        if self.settings.goal == GoalKind::OptIn {
+        let is_opt_in = self.settings.goal == GoalKind::OptIn;
+        let wanted_boost = if is_opt_in {
             // A disliked track gets nothing from its artist's floor.
             let floor_factor = if track_quality.is_disliked { 1.0 } else { f64::from(weights.floor_factor) };
-            wanted_boost = query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor);
-            allowed_boost = wanted_boost;
+            query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor)
         } else {
             let paced_boost = weights.boost(self.settings.price_micros);
-            wanted_boost = if context.has_choice { paced_boost.min(weights.initial_boost()) } else { paced_boost };
-            allowed_boost = wanted_boost.min(self.ceiling(context));
-        }
+            if context.has_choice { paced_boost.min(weights.initial_boost()) } else { paced_boost }
+        };
+        // An opt-in's boost already comes from a ceiling of its own.
+        let allowed_boost = if is_opt_in { wanted_boost } else { wanted_boost.min(self.ceiling(context)) };
         // A score is rounded as in a quote, so that the node which issues the token sees the same number.
         let score_of = |boost: f64| f64::from(quoted_score((boost * factor).min(weights.boost_cap)));
         let score = score_of(allowed_boost);

@@ -42,57 +42,60 @@ pub(super) fn presumed_currents(campaign: &CampaignState, now_ms: u64, runs: imp
     currents
 }
 
-/// The campaign's money as the input of a pacer's step. See [`holds`] for `currents`.
-pub(super) fn money(
+/// Adds the state of the campaign's money to the `input` of a pacer's step. See [`holds`] for `currents`.
+pub(super) fn with_money(
+    mut input: StepInput,
     campaign: &CampaignState,
     today: Option<Today>,
-    currents: impl Iterator<Item = Current> + Clone,
+    currents: &[Current],
     silence: Silence,
-    traffic: StepInput,
 ) -> StepInput {
-    let day =
-        today.filter(|_| campaign.spec.daily_cap_micros > 0).map(|Today { day, starts_ms, settled_micros }| DaySpend {
-            starts_ms,
-            ends_ms: day.ends_ms,
-            settled_micros,
-            holds: Holds {
-                late_micros: silence.late_today_micros,
-                ..holds(campaign, currents.clone(), Some(day.number))
-            },
-        });
-    let settled_micros = campaign.ledger.settled_micros();
-    let open_micros = campaign.ledger.open_micros();
-    let Silence { late_micros, missing_micros, share, .. } = silence;
-    let holds = Holds { late_micros, missing_micros, ..holds(campaign, currents, None) };
-    StepInput { settled_micros, open_micros, holds, day, share, ..traffic }
+    input.settled_micros = campaign.ledger.settled_micros();
+    input.open_micros = campaign.ledger.open_micros();
+    input.share = silence.share;
+    input.holds = holds(campaign, currents, None);
+    input.holds.late_micros = silence.late_micros;
+    input.holds.missing_micros = silence.missing_micros;
+    input.day = None;
+    if let Some(Today { day, starts_ms, settled_micros }) = today
+        && campaign.spec.daily_cap_micros > 0
+    {
+        let holds = Holds { late_micros: silence.late_today_micros, ..holds(campaign, currents, Some(day.number)) };
+        input.day = Some(DaySpend { starts_ms, ends_ms: day.ends_ms, settled_micros, holds });
+    }
+    input
 }
 
 /// The money that grants may reserve.
 #[derive(Clone, Copy)]
 pub(super) struct Grantable {
-    /// What the budget leaves beside the expected late plays, and what the daily cap leaves.
+    /// What the budget leaves beside the expected late plays.
     pub(super) budget_micros: u64,
+    /// What the daily cap leaves beside those of today.
     pub(super) day_micros: u64,
 }
 
 impl Grantable {
-    /// The book would grant the money of silent tokens again. This keeps it, whatever billable share the pacer believes.
+    /// The money of an expired token is free in the ledger, although its play may still be reported. The part that the
+    /// pacer expects to bill late is therefore held back here.
     pub(super) fn new(pacer: &Pacer, campaign: &CampaignState, today: Option<Today>) -> Self {
-        let (late_micros, late_today_micros) = pacer.late_micros();
         // Without this tolerance, a small budget or cap would mostly end one play short.
-        let kept = |micros: u64| micros.saturating_sub(campaign.spec.price_micros / 4);
-        let budget_micros = campaign.ledger.free_micros().saturating_sub(kept(late_micros));
-        let day_micros = today.map_or(u64::MAX, |Today { day, settled_micros, .. }| {
-            let used_micros = settled_micros + campaign.open_micros_on(day.number) + kept(late_today_micros);
-            let left_micros = match campaign.spec.daily_cap_micros {
-                0 => u64::MAX,
-                cap_micros => cap_micros.saturating_sub(used_micros),
-            };
-            left_micros.min(campaign.free_micros_on(day.number, settled_micros))
-        });
-        Self { budget_micros: budget_micros.min(campaign.free_micros()), day_micros }
+        let tolerance_micros = campaign.spec.price_micros / 4;
+        let held_back_micros = pacer.late_micros().saturating_sub(tolerance_micros);
+        let budget_micros = campaign.ledger.free_micros().saturating_sub(held_back_micros).min(campaign.free_micros());
+        let Some(Today { day, settled_micros, .. }) = today else {
+            return Self { budget_micros, day_micros: u64::MAX };
+        };
+        let mut day_micros = campaign.free_micros_on(day.number, settled_micros);
+        if campaign.spec.daily_cap_micros > 0 {
+            let held_back_micros = pacer.late_today_micros().saturating_sub(tolerance_micros);
+            let used_micros = settled_micros + campaign.open_micros_on(day.number) + held_back_micros;
+            day_micros = day_micros.min(campaign.spec.daily_cap_micros.saturating_sub(used_micros));
+        }
+        Self { budget_micros, day_micros }
     }
 
+    /// What both limits leave.
     pub(super) fn micros(self) -> u64 {
         self.budget_micros.min(self.day_micros)
     }
@@ -101,10 +104,13 @@ impl Grantable {
 /// Sums the money of the tokens that were issued from open allowances. `currents` are the allowances that are still
 /// being issued from. Of every other open allowance, all tokens count as issued. With a `day`, only the allowances of
 /// that day count.
-fn holds(campaign: &CampaignState, currents: impl Iterator<Item = Current> + Clone, day: Option<u32>) -> Holds {
+fn holds(campaign: &CampaignState, currents: &[Current], day: Option<u32>) -> Holds {
     let mut holds = Holds::default();
-    for (number, allowance) in campaign.open.iter().filter(|(_, open)| day.is_none_or(|day| open.touches(day))) {
-        let current = currents.clone().find(|current| current.number == *number);
+    for (number, allowance) in &campaign.open {
+        if day.is_some_and(|day| !allowance.touches(day)) {
+            continue;
+        }
+        let current = currents.iter().find(|current| current.number == *number);
         let issued = current.map_or(allowance.n, |current| current.issued);
         holds.issued_micros += u64::from(issued) * allowance.price_micros;
         holds.settled_micros += u64::from(allowance.settled_count) * allowance.price_micros;
@@ -131,11 +137,17 @@ pub(super) fn grant(
         return None;
     }
     let life_ms = pacer.life_ms_for(1.0, now_ms).min(life_max_ms);
-    let tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
-    let tokens =
-        if spec.goal() == Goal::OptIn { tokens.saturating_mul(OPT_IN_HEADROOM).max(OPT_IN_TOKENS_MIN) } else { tokens };
-    let n = grant_size(Grantable::new(pacer, campaign, today).micros(), spec.price_micros, tokens);
-    (n > 0).then(|| Grant {
+    let mut tokens = (pacer.pace_share_tokens(life_ms) as f64 * share).ceil() as u64;
+    if spec.goal() == Goal::OptIn {
+        tokens = tokens.saturating_mul(OPT_IN_HEADROOM).max(OPT_IN_TOKENS_MIN);
+    }
+    let grantable_micros = Grantable::new(pacer, campaign, today).micros();
+    let n = grant_size(grantable_micros, spec.price_micros, tokens);
+    if n == 0 {
+        return None;
+    }
+    assert!(u64::from(n) * spec.price_micros <= grantable_micros, "a grant asks only for free money");
+    Some(Grant {
         campaign: campaign.key,
         incarnation: campaign.incarnation,
         number: campaign.next_allowance,

@@ -6,7 +6,7 @@
 //! A node whose request fails is *refused*, and stops asking. The leader judges it again with each of its reports, and
 //! lifts the refusal once a request would succeed.
 
-use super::grants::Current;
+use super::grants::{Current, Grantable};
 use crate::{
     book::CampaignState,
     day::Today,
@@ -28,7 +28,8 @@ const FREE_DIVISOR: u64 = 2;
 /// Other nodes get no grant once this many allowances are open for each holder. An allowance stays open for its life and
 /// one hold time, and the next one is granted before that life ends.
 const OPEN_PER_HOLDER: usize = 3;
-/// Few holders may together have this many open. Any number of them have at most the tokens of as many full allowances.
+/// However few the holders are, this many allowances may be open. However many they are, their open allowances have at
+/// most as many tokens as this many full ones.
 const OPEN_MIN: usize = OPEN_ALLOWANCES_MAX - OPEN_FOR_LEADER;
 /// This part of the book's limit is kept for the leader.
 const OPEN_FOR_LEADER: usize = 16;
@@ -100,37 +101,36 @@ impl Sharing {
     /// traffic.
     pub(super) fn learn(&mut self, own: StepInput, reports: &[TrafficUpdate]) -> StepInput {
         let mut all = own;
-        reports.iter().for_each(|report| all.add(&report.seen));
+        for report in reports {
+            all.add(&report.seen);
+        }
         let keep = (-(all.opportunities as f64) / (MEMORY_PER_NODE * self.nodes() as f64)).exp();
         self.own = self.own * keep + own.opportunities as f64;
-        self.others.iter_mut().for_each(|other| other.demand *= keep);
-        for TrafficUpdate { holder, current, newest, runs_out, seen } in reports {
-            if holder.cell_epoch == 0 {
-                self.others.retain(|other| other.holder.node_id != holder.node_id);
-                continue;
-            }
-            let at = self.others.iter().position(|other| other.holder.node_id == holder.node_id);
-            let at = at.unwrap_or_else(|| {
-                let holder = *holder;
-                let current = *current;
-                let newest = *newest;
-                self.others.push(Other {
-                    holder,
-                    current,
-                    newest,
-                    demand: 0.0,
-                    has_reported: false,
-                    asks: false,
-                    is_refused: false,
-                });
-                self.others.len() - 1
-            });
-            let other = &mut self.others[at];
-            (other.holder, other.current, other.newest, other.asks) = (*holder, *current, *newest, *runs_out);
-            other.has_reported = true;
-            other.demand += seen.opportunities as f64;
+        for other in &mut self.others {
+            other.demand *= keep;
+        }
+        for report in reports {
+            self.take_report(report);
         }
         all
+    }
+
+    /// Replaces what the leader knows about the reporting node. Its demand and a refusal carry over.
+    fn take_report(&mut self, report: &TrafficUpdate) {
+        let TrafficUpdate { holder, current, newest, runs_out, ref seen } = *report;
+        let known = self.others.iter().position(|other| other.holder.node_id == holder.node_id);
+        let wants_allowances = holder.cell_epoch != 0;
+        let demand = seen.opportunities as f64;
+        let reported = Other { holder, current, newest, demand, has_reported: true, asks: runs_out, is_refused: false };
+        match (known, wants_allowances) {
+            (Some(at), true) => {
+                let earlier = &self.others[at];
+                self.others[at] = Other { demand: earlier.demand + demand, is_refused: earlier.is_refused, ..reported };
+            }
+            (Some(at), false) => drop(self.others.remove(at)),
+            (None, true) => self.others.push(reported),
+            (None, false) => {}
+        }
     }
 
     /// Forgets holders whose allowance closed without a final report. A running holder reports the end of its allowance
@@ -160,7 +160,7 @@ impl Sharing {
     }
 
     /// The allowances that other nodes issue tokens from.
-    pub(super) fn currents(&self) -> impl Iterator<Item = Current> + Clone + '_ {
+    pub(super) fn currents(&self) -> impl Iterator<Item = Current> {
         self.others.iter().filter_map(|other| other.current)
     }
 
@@ -184,39 +184,36 @@ impl Sharing {
     ) -> Vec<Grant> {
         // Forget holders that have no allowance and have had almost no traffic for a long time.
         self.others.retain(|other| other.asks || other.current.is_some() || other.demand > 0.5);
-        let mut grants = Vec::new();
         let price_micros = campaign.spec.price_micros.max(1);
         let own_micros = own.map_or(0, |grant| u64::from(grant.n) * price_micros);
-        let free =
-            super::grants::Grantable::new(pacer, campaign, today).micros().saturating_sub(own_micros) / price_micros;
-        let all = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
-        let holders = self.nodes() as u64;
-        let open_max = (OPEN_PER_HOLDER * self.nodes()).clamp(OPEN_MIN, OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER);
+        let free_micros = Grantable::new(pacer, campaign, today).micros().saturating_sub(own_micros);
+        let holders = self.nodes();
+        let tokens_max = free_micros / price_micros / (FREE_DIVISOR * holders as u64);
+        let life_min_ms = campaign.spec.hold_ms * holders as u64 / LIVES_PER_HOLD;
+        let all_demand = self.own + self.others.iter().map(|other| other.demand).sum::<f64>();
+        let mut grants = Vec::new();
         for other in &mut self.others {
             let has_reported = std::mem::take(&mut other.has_reported);
             let asks = std::mem::take(&mut other.asks);
-            if !(has_reported && (asks || other.is_refused)) {
+            // A refused node does not ask. It is judged anyway, so that it learns when a request would succeed.
+            let needs_judging = has_reported && (asks || other.is_refused);
+            if !needs_judging {
                 continue;
             }
             if other.is_granted(campaign) {
                 other.is_refused = false;
                 continue;
             }
-            let share = other.demand / all.max(1.0);
-            let life_min_ms = campaign.spec.hold_ms * holders / LIVES_PER_HOLD;
+            let share = other.demand / all_demand.max(1.0);
             let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(life_max_ms);
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
-            let n = ((HEADROOM * expected) as u64).min(free / (FREE_DIVISOR * holders));
+            let n = ((HEADROOM * expected) as u64).min(tokens_max);
             let is_late = campaign.spec.goal() != Goal::OptIn && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
-            let granted = grants.iter().map(|grant: &Grant| u64::from(grant.n.min(ALLOWANCE_TOKENS_MAX)));
-            let open_tokens = || campaign.open_tokens() + granted.sum::<u64>();
             other.is_refused = n < TOKENS_MIN
                 || is_late
-                || campaign.open_since_loss() + grants.len() >= open_max
-                || campaign.open.len() + grants.len() >= OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER
-                || open_tokens() >= OPEN_MIN as u64 * u64::from(ALLOWANCE_TOKENS_MAX)
+                || !has_room_for_allowance(campaign, &grants, holders)
                 || !campaign.is_eligible(now_ms)
-                || !pacer.is_divisible(holders as usize);
+                || !pacer.is_divisible(holders);
             if other.is_refused || !asks {
                 continue;
             }
@@ -232,6 +229,19 @@ impl Sharing {
         }
         grants
     }
+}
+
+/// Whether another node may get an allowance beside the open ones and the `planned` ones. The limits lie below the book's,
+/// so that the leader can always get its own.
+fn has_room_for_allowance(campaign: &CampaignState, planned: &[Grant], holders: usize) -> bool {
+    let open_of_all_max = OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER;
+    let open_max = (OPEN_PER_HOLDER * holders).clamp(OPEN_MIN, open_of_all_max);
+    if campaign.open_since_loss() + planned.len() >= open_max || campaign.open.len() + planned.len() >= open_of_all_max
+    {
+        return false;
+    }
+    let planned_tokens: u64 = planned.iter().map(|grant| u64::from(grant.n.min(ALLOWANCE_TOKENS_MAX))).sum();
+    campaign.open_tokens() + planned_tokens < OPEN_MIN as u64 * u64::from(ALLOWANCE_TOKENS_MAX)
 }
 
 impl Other {

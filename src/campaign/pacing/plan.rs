@@ -9,12 +9,13 @@
 use super::{DaySpend, Holds, Pacer, Settings, life};
 use crate::{day::DAY_MS, explain::LEAD_MAX, goal::Goal, score::Throttle, traffic::hour_of_week};
 
-/// Share of the escrow's turnover time (see `horizon_ms`) that the plan leaves free at the end: a higher one spends
-/// more of the budget, a lower one spends it on better opportunities.
+/// The factor on the time that the plan leaves at the end for returning money. See `horizon_ms`. A higher factor spends
+/// more of the budget, and a lower one spends it on better opportunities.
 const TAIL: f64 = 0.8;
 
-/// Plays that a small campaign misses on average, as planned, and up to how many left it counts as small.
+/// The plan accepts that a small campaign ends this many plays short on average.
 const MISSED_PLAYS: f64 = 0.05;
+/// A campaign counts as small while it has up to about this many plays left.
 const FEW_PLAYS: f64 = 20.0;
 
 /// A small campaign aims to finish early, so that it has time to replace placements that do not bill. That spare time is
@@ -64,8 +65,9 @@ const SPARE_TOKENS: f32 = 2.0;
 
 /// The plan since the campaign's latest change, at one moment. Amounts are in plays.
 struct Course {
-    /// All of its plays, and those that are due by now.
+    /// All of its plays.
     plays: f64,
+    /// The plays that are due by now.
     due: f64,
     /// The plays that are billed or expected to bill.
     done: f64,
@@ -96,29 +98,41 @@ impl Pacer {
     /// If the budget needs the whole cap of every remaining day, only the day's plan counts. No later day could make up
     /// for what the other plan holds back today.
     pub(super) fn plans(&self) -> impl Iterator<Item = Plan<'_>> {
-        let day = self.last.day.map(|DaySpend { starts_ms, ends_ms, settled_micros, holds }| {
-            let end_ms = ends_ms.min(self.settings.end_ms);
-            let start_ms = starts_ms.max(self.settings.start_ms).min(end_ms);
-            let settings = Settings {
-                start_ms,
-                end_ms,
-                goal: self.settings.goal.with_amount(self.settings.daily_cap_micros),
-                plan_from_ms: 0,
-                plan_from_micros: 0,
-                ..self.settings
-            };
-            Plan { pacer: self, settings, settled_micros, holds }
-        });
-        let flight = self.flight();
-        let has_slack = day.as_ref().is_none_or(|day| {
-            let later_days = self.settings.end_ms.saturating_sub(day.settings.end_ms).div_ceil(DAY_MS);
-            let caps_micros = day.left_micros() + later_days as f64 * day.settings.goal.amount() as f64;
-            self.plays(caps_micros - flight.left_micros()) >= 1.0
-        });
-        has_slack.then_some(flight).into_iter().chain(day).filter(|_| self.settings.goal != Goal::OptIn)
+        let plans = match self.last.day {
+            _ if self.settings.goal == Goal::OptIn => [None, None],
+            None => [Some(self.flight()), None],
+            Some(spend) => {
+                let day = self.day(spend);
+                let flight = if self.has_slack(&day) { Some(self.flight()) } else { None };
+                [flight, Some(day)]
+            }
+        };
+        plans.into_iter().flatten()
     }
 
-    /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
+    /// The plan that spreads the daily cap over the current day, as far as that lies within the flight.
+    fn day(&self, spend: DaySpend) -> Plan<'_> {
+        let end_ms = spend.ends_ms.min(self.settings.end_ms);
+        let settings = Settings {
+            start_ms: spend.starts_ms.max(self.settings.start_ms).min(end_ms),
+            end_ms,
+            goal: self.settings.goal.with_amount(self.settings.daily_cap_micros),
+            plan_from_ms: 0,
+            plan_from_micros: 0,
+            ..self.settings
+        };
+        Plan { pacer: self, settings, settled_micros: spend.settled_micros, holds: spend.holds }
+    }
+
+    /// Whether the caps of this `day` and all later ones allow at least one play more than the rest of the budget pays for.
+    fn has_slack(&self, day: &Plan<'_>) -> bool {
+        let later_days = self.settings.end_ms.saturating_sub(day.settings.end_ms).div_ceil(DAY_MS);
+        let caps_micros = day.left_micros() + later_days as f64 * day.settings.goal.amount() as f64;
+        self.plays(caps_micros - self.flight().left_micros()) >= 1.0
+    }
+
+    /// What issued tokens may cost per opportunity from now on, by the slower plan. It is `None` while nothing is known of
+    /// the traffic.
     pub(super) fn rho_micros(&self, now_ms: u64) -> Option<f64> {
         self.plans().filter_map(|plan| plan.rho_micros(now_ms)).reduce(f64::min)
     }
@@ -156,14 +170,21 @@ impl Pacer {
 
     /// Limits the wins of all nodes together. The `spare` wins do not count after a surge.
     fn throttle_of_all(&self, spare: f32) -> Throttle {
-        let with_spare = |throttle: Throttle| Throttle { credit: throttle.credit + spare, ..throttle };
-        let stricter = |one: Throttle, other: Throttle| if other.credit < one.credit { other } else { one };
-        let throttles = self.plans().flat_map(|plan| [with_spare(plan.throttle()), plan.surge_throttle()]);
-        throttles.fold(Throttle::OPEN, stricter)
+        let mut strictest = Throttle::OPEN;
+        for plan in self.plans() {
+            let mut usual = plan.throttle();
+            usual.credit += spare;
+            for throttle in [usual, plan.surge_throttle()] {
+                if throttle.credit < strictest.credit {
+                    strictest = throttle;
+                }
+            }
+        }
+        strictest
     }
 
-    /// How long a token's money is reserved, on average: what is reserved over the rate of takes (Little's law), at
-    /// most until its allowance closes. Early outcomes make it short, whatever the hold time.
+    /// How long a token's money stays reserved on average. By Little's law, that is the reserved money divided by the rate
+    /// at which it is issued. Early outcomes make the time short, and the closing of the allowance limits it.
     pub(super) fn turn_ms(&self) -> f64 {
         let longest_ms = self.settings.escrow_ms(self.life_ms()) as f64;
         if let Some(batches) = self.traffic.batches() {
@@ -227,44 +248,58 @@ impl Plan<'_> {
         if takes > 0.0 { (remaining_ms / takes).min(remaining_ms) } else { remaining_ms }
     }
 
-    /// When the plan has spent the budget. Money of unbilled placements comes back late, so that with a low billable
-    /// share the last part of the budget is spent ever more slowly: the plan leaves time for it. The last plays of a
-    /// budget are tried one by one until they bill, which takes a small campaign the longer the less of them it has.
+    /// When the plan aims to have spent the budget. That is before the end of the flight, because the money of unbilled
+    /// placements returns late and needs time to be spent again.
     pub(super) fn horizon_ms(&self, now_ms: u64) -> u64 {
         let share = self.pacer.share.mean();
+        // Each round bills this share of the reserved money. A lower share needs more rounds to spend the rest.
         let last_parts_ms = TAIL * self.pacer.turn_ms() * (1.0 - share) / share;
-        let plays = self.left_micros() / self.settings.price_micros.max(1) as f64;
-        let tries = (plays / MISSED_PLAYS).ln().max(0.0) / -(1.0 - share).max(f64::MIN_POSITIVE).ln();
-        let escrow_ms = self.settings.escrow_ms(self.pacer.life_ms()) as f64;
+        let last_plays_ms = self.last_plays_ms();
         let flight_ms = self.settings.flight_ms() as f64;
-        let last_plays_ms = tries * escrow_ms / (1.0 + plays / FEW_PLAYS);
-        // The time for the last plays assumes the worst of each try, so it would often take the whole flight.
-        let all_plays = self.pacer.plays(self.settings.goal.amount() as f64);
-        let flight_share =
-            if escrow_ms <= LAST_PLAYS_SHARE * flight_ms { LAST_PLAYS_SHARE } else { LAST_PLAYS_SHARE / 2.0 };
-        let last_plays_ms = last_plays_ms.min(flight_share.max(LAST_PLAYS / all_plays) * flight_ms);
         let remaining_ms = self.settings.flight_left_ms(now_ms) as f64;
         let spare_ms = match self.pacer.traffic.batches() {
-            // A batch cannot reserve the same money twice, so the last batches must all be left for the last parts.
+            // A batch cannot reserve the same money twice, so each round takes a whole batch.
             Some(batches) => last_parts_ms.min(flight_ms / 2.0).max(last_plays_ms) + BATCH_DOUBT * batches.period_ms,
             None => last_parts_ms.min(remaining_ms / 2.0).max(last_plays_ms),
         };
         self.settings.end_ms - spare_ms.min(remaining_ms) as u64
     }
 
-    /// What takes may cost per opportunity from now on, micros; `None` while nothing is known of the traffic.
+    /// The time that a small budget needs at its end to repeat placements until they bill.
+    fn last_plays_ms(&self) -> f64 {
+        let share = self.pacer.share.mean();
+        let plays = self.left_micros() / self.settings.price_micros.max(1) as f64;
+        // After n tries, plays * (1 - share)^n plays are still unbilled. This is the n that leaves `MISSED_PLAYS`.
+        let tries = (plays / MISSED_PLAYS).ln().max(0.0) / -(1.0 - share).max(f64::MIN_POSITIVE).ln();
+        let escrow_ms = self.settings.escrow_ms(self.pacer.life_ms()) as f64;
+        // The last few plays matter less to a larger budget.
+        let needed_ms = tries * escrow_ms / (1.0 + plays / FEW_PLAYS);
+
+        // That time assumes that each try holds its money as long as possible, so it would often take the whole flight.
+        let flight_ms = self.settings.flight_ms() as f64;
+        let all_plays = self.pacer.plays(self.settings.goal.amount() as f64);
+        let fits_a_try = escrow_ms <= LAST_PLAYS_SHARE * flight_ms;
+        let flight_share = if fits_a_try { LAST_PLAYS_SHARE } else { LAST_PLAYS_SHARE / 2.0 };
+        needed_ms.min(flight_share.max(LAST_PLAYS / all_plays) * flight_ms)
+    }
+
+    /// What issued tokens may cost per opportunity from now on. It is `None` while nothing is known of the traffic.
     fn rho_micros(&self, now_ms: u64) -> Option<f64> {
-        let rest_of_batch = self.rest_of_batch(now_ms);
-        let now_ms = self.reached_ms(now_ms);
-        let expected = self.pacer.traffic.expected(now_ms, self.horizon_ms(now_ms))?.max(rest_of_batch);
-        // The last opportunity may spend all that is left.
-        let plan = self.left_micros() / expected.max(1.0) / self.pacer.share.mean() * self.course(now_ms).haste();
-        // Unbilled money turns over once in the time that a token's money is reserved. With a faster plan, chance would
-        // decide which opportunities find nothing free.
-        let turn = self.pacer.traffic.expected(now_ms, now_ms + self.pacer.turn_ms() as u64)?;
-        let turn = if self.pacer.traffic.batches().is_some() { turn.min(expected) } else { turn };
-        let unbilled = self.settings.goal.amount().saturating_sub(self.settled_micros + self.holds.late_micros) as f64;
-        Some(plan.min(unbilled / turn.max(1.0)))
+        let traffic = &self.pacer.traffic;
+        let reached_ms = self.reached_ms(now_ms);
+        let expected = traffic.expected(reached_ms, self.horizon_ms(reached_ms))?.max(self.rest_of_batch(now_ms));
+        // At least one opportunity is assumed, so that the last one may spend all that is left.
+        let even_micros = self.left_micros() / expected.max(1.0) / self.pacer.share.mean();
+        let planned_micros = even_micros * self.course(reached_ms).haste();
+
+        // The same money cannot be reserved again before it has returned. With a faster plan, the money would run out
+        // now and then, and chance instead of value would decide which opportunities are bought.
+        let mut until_return = traffic.expected(reached_ms, reached_ms + self.pacer.turn_ms() as u64)?;
+        if traffic.batches().is_some() {
+            until_return = until_return.min(expected);
+        }
+        let unbilled_micros = self.settings.goal.amount().saturating_sub(self.settled_micros + self.holds.late_micros);
+        Some(planned_micros.min(unbilled_micros as f64 / until_return.max(1.0)))
     }
 
     /// The rate of plays that would spend the rest of the budget by the end of the flight, at this hour of the week.
@@ -275,6 +310,7 @@ impl Plan<'_> {
         self.pacer.plays(self.left_micros()) * shape.weight(hour_of_week(now_ms)) / rest.max(1.0)
     }
 
+    /// Compares the spend with the plan at this time.
     fn course(&self, now_ms: u64) -> Course {
         let plays = self.pacer.plays(self.settings.goal.amount().saturating_sub(self.settings.plan_from_micros) as f64);
         let shape = self.pacer.traffic.shape();
@@ -287,10 +323,14 @@ impl Plan<'_> {
     /// Limits the wins of all nodes together, so that the expected plays stay within [`LEAD`] of the course.
     fn throttle(&self) -> Throttle {
         let at_ms = self.pacer.last.now_ms.max(self.settings.plan_starts_ms());
+        // A batch may spend all that is due until the next one.
         let ahead_ms = self.pacer.traffic.batches().map_or(0, |batches| batches.longest_ms as u64);
-        let Course { plays, due, done } = self.course(at_ms + ahead_ms);
+        let Course { plays, mut due, mut done } = self.course(at_ms + ahead_ms);
         // Before its first step, the pacer does not know what has been spent since the plan began.
-        let (due, done) = if self.pacer.last.now_ms == 0 { (0.0, 0.0) } else { (due, done) };
+        if self.pacer.last.now_ms == 0 {
+            due = 0.0;
+            done = 0.0;
+        }
         let allowed = due + plays * LEAD;
         if allowed >= plays || plays <= 1.0 {
             return Throttle::OPEN;
@@ -299,8 +339,8 @@ impl Plan<'_> {
         let shape = self.pacer.traffic.shape();
         let rest = shape.mass(at_ms, self.horizon_ms(at_ms)).max(1.0);
         let plays_per_ms = (plays - due) * shape.weight(hour_of_week(at_ms)) / rest;
-        let [credit, credit_per_ms] = [allowed - done, plays_per_ms].map(|plays| (plays / plays_per_win) as f32);
-        Throttle { at_ms, credit, credit_per_ms }
+        let credit = ((allowed - done) / plays_per_win) as f32;
+        Throttle { at_ms, credit, credit_per_ms: (plays_per_ms / plays_per_win) as f32 }
     }
 
     /// A stricter limit for a campaign whose traffic has surged. A surge distorts the learned week and the learned
@@ -312,7 +352,8 @@ impl Plan<'_> {
         let settings = Settings { daily_cap_micros: 0, ..self.settings };
         let plays = pacer.plays(settings.goal.amount() as f64);
         let share = pacer.peak_share.at_least(pacer.share.mean());
-        // The start of a large campaign is a surge too. It shows only in the learned share.
+        // The start of a large campaign is a surge too, but no earlier traffic shows it. Its skips arrive before its streams,
+        // so the learned share dips instead.
         let has_surged = pacer.surge.was_seen() || pacer.share.mean() < SURGE_DIP * share;
         if !has_surged || plays <= 1.0 || pacer.traffic.batches().is_some() {
             return Throttle::OPEN;
@@ -325,20 +366,21 @@ impl Plan<'_> {
         if allowed >= plays {
             return Throttle::OPEN;
         }
+        // The open placements count with what they are expected to bill, plus a margin for chance.
         let undecided = pacer.plays(self.holds.undecided_micros());
         let by_chance = SURGE_DEVIATIONS * (undecided * share * (1.0 - share)).sqrt();
         let billing = (pacer.plays(self.holds.expected_micros(share)) + by_chance).min(undecided);
         let room = allowed - pacer.plays(self.settled_micros as f64 + self.holds.silent_micros() as f64) - billing;
         let plays_per_ms =
             (plays - planned) * shape.weight(hour_of_week(at_ms)) / shape.mass(at_ms, settings.end_ms).max(1.0);
-        // Every new placement may bill.
+        // The credit is not divided by the billable share, because every new placement may bill.
         Throttle { at_ms, credit: room as f32, credit_per_ms: plays_per_ms as f32 }
     }
 }
 
 impl Course {
-    /// The rate that makes up for the difference within the window, as a multiple of the rate that takes all the time
-    /// that is left.
+    /// The factor on an even spending rate with which the campaign returns to its plan within the next few plays. It is
+    /// above 1 if the campaign is behind, and below 1 if it is ahead. See [`WINDOW`].
     fn haste(&self) -> f64 {
         let Self { plays, due, done } = *self;
         let due = due.min(done + CHANCE_LAG_PLAYS.max(CHANCE_LAG * plays));
@@ -346,6 +388,7 @@ impl Course {
         if window >= plays - due || done >= plays {
             return 1.0;
         }
+        // The second factor takes out what an even rate already corrects over the rest of the flight.
         let haste = (1.0 + (due - done) / window) * (plays - due) / (plays - done);
         haste.clamp(HASTE_MIN, HASTE_MAX)
     }

@@ -110,8 +110,8 @@ impl SilenceWatch {
             self.counters = campaign.counters;
             self.read = self.read_book(book, campaign);
         }
-        let expired = self.since_reading(campaign, ever_expired);
-        let reported = self.since_reading(campaign, late_plays);
+        let expired = self.since_reading(campaign, Counters::ever_expired);
+        let reported = self.since_reading(campaign, Counters::late_plays);
         let added_micros = (expired as f64 * self.read.late_chance * spec.price_micros as f64) as u64;
         let reported_micros = reported.saturating_mul(spec.price_micros);
         Silence {
@@ -125,14 +125,14 @@ impl SilenceWatch {
         let spec = &campaign.spec;
         let (shortest_ms, longest_ms) = READING_INTERVAL_MS;
         let mut interval_ms = (spec.end_ms.saturating_sub(spec.start_ms) / READINGS).clamp(shortest_ms, longest_ms);
-        let expired = self.since_reading(campaign, ever_expired);
-        let changes = expired + self.since_reading(campaign, late_plays);
+        let expired = self.since_reading(campaign, Counters::ever_expired);
+        let changes = expired + self.since_reading(campaign, Counters::late_plays);
         if spec.late_window_ms >= LONG_WINDOW_MS && changes <= spec.budget_micros / spec.price_micros / CALM_PART {
             interval_ms *= CALM_INTERVALS;
         }
         now_ms.abs_diff(self.at_ms) >= interval_ms
             || expired >= EXPIRED_UNREAD_MAX
-            || expired > 0 && ever_expired(&self.counters) == 0
+            || expired > 0 && self.counters.ever_expired() == 0
             || self.read.due_ms.is_some_and(|due_ms| now_ms >= due_ms)
     }
 
@@ -143,7 +143,7 @@ impl SilenceWatch {
     fn read_book(&mut self, book: &Book, campaign: &CampaignState) -> Silence {
         let now_ms = self.at_ms;
         let spec = &campaign.spec;
-        let has_silence = ever_expired(&campaign.counters) > 0;
+        let has_silence = campaign.counters.ever_expired() > 0;
         let chances = if has_silence { Chances::of(book, campaign, now_ms) } else { Chances::none(spec, now_ms) };
         // Completely reported allowances close early. They count only once the others of their time have closed too.
         let open_until_ms = campaign.open.values().filter_map(|open| open.bills_until_ms()).min().unwrap_or(u64::MAX);
@@ -219,12 +219,21 @@ impl SilenceWatch {
     }
 }
 
-fn ever_expired(counters: &Counters) -> u64 {
-    counters.expired + counters.billed_late
-}
+impl Counters {
+    /// The tokens whose hold time has ended without a play, including those that have billed late since.
+    pub(crate) fn ever_expired(&self) -> u64 {
+        self.expired + self.billed_late
+    }
 
-fn late_plays(counters: &Counters) -> u64 {
-    counters.billed_late + counters.unfunded
+    /// The plays that were billed within their hold time.
+    pub(crate) fn billed_in_time(&self) -> u64 {
+        self.billed.saturating_sub(self.billed_late)
+    }
+
+    /// The plays that were reported after their hold time, whether or not money was left for them.
+    fn late_plays(&self) -> u64 {
+        self.billed_late + self.unfunded
+    }
 }
 
 fn cohort(of: &ClosedTokens) -> Cohort {
@@ -266,7 +275,7 @@ impl Reading<'_> {
         let missing = self.missing_plays(share);
         let closed = counters.billed + counters.released + counters.expired;
         let has_window = spec.late_window_ms > 0;
-        let is_often_silent = has_window && ever_expired(counters) as f64 >= OFTEN_SILENT * closed as f64;
+        let is_often_silent = has_window && counters.ever_expired() as f64 >= OFTEN_SILENT * closed as f64;
         let open_gaps = self.watermark.gaps.iter().filter(|gap| !self.watermark.has_passed(gap));
         let late_chance = match self.watermark.gaps.last().filter(|_| self.watermark.is_stalled()) {
             _ if !has_window => 0.0,

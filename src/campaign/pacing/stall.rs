@@ -68,8 +68,8 @@ fn is_overdue(gap: &Cohort, watermark: &Watermark, campaign: &CampaignState, now
     if gap.silent < silent_min || gap.until_ms + MISSING_MAX_MS < now_ms {
         return false;
     }
-    let in_time = counters.billed.saturating_sub(counters.billed_late);
-    let is_punctual = spec.late_window_ms == 0 || in_time >= PUNCTUAL_PLAYS * counters.billed_late.max(1);
+    let is_punctual =
+        spec.late_window_ms == 0 || counters.billed_in_time() >= PUNCTUAL_PLAYS * counters.billed_late.max(1);
     if watermark.is_partial(gap) {
         return is_punctual && gap.is_lasting() && gap.reported_share() < REDUCED_BELOW * watermark.usual;
     }
