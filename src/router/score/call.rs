@@ -17,30 +17,32 @@ use super::{
 };
 use crate::tokens::ClaimOptions;
 
-/// The fields of `BuildSlateRequest` that hold candidates, and its history.
+// The Protocol Buffers keys of the fields of `BuildSlateRequest` that hold the candidates and the history.
 const CANDIDATES: u8 = key(5, DELIMITED);
 const TRACK_IDS: u8 = key(10, DELIMITED);
 const RELEVANCES: u8 = key(11, DELIMITED);
 const HISTORY: [u8; 2] = long_key(17, DELIMITED);
-/// The fields of `Candidate`.
+// The keys of the fields of `Candidate`.
 const TRACK_ID: u8 = key(1, DELIMITED);
 const RELEVANCE: u8 = key(2, DOUBLE);
 
-/// Few candidates take fewer bytes than this on the wire.
+/// A low estimate of a candidate's size on the wire. It decides how much capacity the lists get.
 const CANDIDATE_BYTES: usize = 20;
 
 /// A request for a slate whose candidates are in flat lists. It is not validated yet.
+///
+/// A caller sends its candidates either as messages in `candidates`, or *packed* in `track_ids` and `relevances`.
 #[derive(Debug, Default)]
 pub struct SlateCall {
     /// All fields except `candidates`, `track_ids`, `relevances` and `history`, which are empty here.
     pub fields: v1::BuildSlateRequest,
-    /// A buffer with the track ids of both forms.
+    /// The bytes that contain the candidates' track ids.
     buffer: Bytes,
     /// Where each candidate's id lies in that buffer.
     pub ids: Vec<Range<usize>>,
     /// The hash of each track id.
     pub(super) tracks: Vec<u64>,
-    /// The relevances of both forms.
+    /// The relevance of each candidate.
     pub relevances: Vec<f64>,
     /// The number of entries in `candidates`.
     pub messages: usize,
@@ -49,7 +51,8 @@ pub struct SlateCall {
 }
 
 impl SlateCall {
-    /// How the winners are claimed.
+    /// The options for claiming the winners' tokens. The listener is held out if the request says so. If it does not say,
+    /// the listener's id, the salt and the hold-out share decide.
     pub(super) fn claim_options(&self) -> ClaimOptions {
         let v1::BuildSlateRequest { hold_out_share, ref hold_out_salt, .. } = self.fields;
         let is_selected = || hold_out::contains(hold_out_share, hold_out_salt, &self.fields.listener_id);
@@ -80,7 +83,7 @@ impl SlateCall {
         }
     }
 
-    /// A candidate or a history in an unusual encoding goes to the generated decoder, and is then missing from the flat lists.
+    /// Whether all candidates and the history were decoded by this file. Any that have an unusual encoding end up in `fields`.
     fn has_flat_lists_only(&self) -> bool {
         let v1::BuildSlateRequest { candidates, track_ids, relevances, history, .. } = &self.fields;
         candidates.is_empty() && track_ids.is_empty() && relevances.is_empty() && history.is_none()
@@ -98,8 +101,13 @@ impl SlateCall {
         let mut rest = message;
         while let [key, ..] = *rest {
             let field = rest;
-            // The keys of the fields from 16 on have two bytes.
-            rest = rest.get(if key < 0x80 { 1 } else { 2 }..).filter(|_| key < 0x80 || field[1] < 0x80)?;
+            // The keys of the fields from 16 on have two bytes. The top bit of a byte says that another one follows.
+            let key_bytes = if key < 0x80 { 1 } else { 2 };
+            rest = rest.get(key_bytes..)?;
+            if key_bytes == 2 && field[1] >= 0x80 {
+                return None;
+            }
+            // The lowest three bits of a key are the wire type.
             let value = match key & 7 {
                 DELIMITED => delimited(&mut rest)?,
                 VARINT => rest.split_off(..rest.iter().position(|byte| *byte < 0x80)? + 1)?,

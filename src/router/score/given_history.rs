@@ -9,18 +9,19 @@ use prost::encoding::decode_varint;
 
 use super::wire::{DELIMITED, VARINT, delimited, key};
 
-/// The fields of `PromotionHistory`.
+// The Protocol Buffers keys of the fields of `PromotionHistory`.
 const CAMPAIGNS: u8 = key(1, DELIMITED);
 const TIMES_MS: u8 = key(2, DELIMITED);
 const KEEPS_MEASURED: u8 = key(3, VARINT);
-/// Few promotions take fewer bytes than this on the wire.
+/// A low estimate of a promotion's size on the wire. It decides how much capacity the lists get.
 const PROMOTION_BYTES: usize = 16;
 
 /// A listener's promotions as the caller gave them. They are not validated yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct GivenHistory {
-    /// The names of all campaigns in a row, and where each one lies.
+    /// The campaign names of all promotions, concatenated.
     names: String,
+    /// Where each promotion's name lies in `names`.
     places: Vec<Range<usize>>,
     /// The time of each promotion.
     pub times_ms: Vec<u64>,
@@ -49,6 +50,7 @@ impl GivenHistory {
         }
         // Every valid name is ASCII.
         let names = String::from_utf8(names).ok().filter(|names| names.is_ascii())?;
+        // Only the flag `keeps_measured` may follow the lists.
         let keeps_measured = message == [KEEPS_MEASURED, 1];
         (keeps_measured || message.is_empty()).then_some(Self { names, places, times_ms, keeps_measured })
     }

@@ -1,4 +1,4 @@
-//! Turns a take into a signed token.
+//! Signs a token that was taken from a cell's allowance, so that it can be given to a caller.
 
 use andante_actor::cell::{Cell, IssuedToken, ScoreQuery, Taken};
 use andante_api::{placement_id, v1};
@@ -6,7 +6,7 @@ use andante_campaign::token::{Origin, TokenDetails, TokenFields};
 
 use crate::{exchange::count_listeners, peer::v1 as peer, router::Router};
 
-/// A token with its terms.
+/// A signed token with its expiry and its price.
 pub(crate) struct Token {
     pub(crate) bytes: Vec<u8>,
     /// The time until which it is billable for certain.
@@ -39,8 +39,10 @@ impl Router {
     /// Mints the token of a take. `origin` has the surface, the arm, the track and the hold-out flag. `hold_ms` is the
     /// request's own hold time, or 0.
     pub(crate) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
-        let mut expires_ms = query.now_ms + if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
-        // A held-out listener who gets the track days later shows that the promotion would only have brought it sooner.
+        let effective_hold_ms = if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
+        let mut expires_ms = query.now_ms + effective_hold_ms;
+        // A hold-out's token also covers the late window. If the listener plays the track days later without promotion,
+        // the promotion would only have brought that stream forward.
         if origin.hold_out && origin.method.measures_late() && hold_ms == 0 {
             expires_ms += cell.view().settings.late_window_ms;
         }
@@ -56,17 +58,19 @@ impl Router {
             listener: query.listener,
             details,
         });
-        let price_micros = match taken.price_micros {
-            _ if origin.hold_out => 0,
-            // Only this price can belong to a campaign that counts plays.
-            1 => cell.view().settings.money(1),
-            price_micros => price_micros,
+        let price_micros = if origin.hold_out {
+            0
+        } else if taken.price_micros == 1 {
+            // A campaign that counts plays instead of money has an internal price of 1. Only then are the settings needed.
+            cell.view().settings.money(1)
+        } else {
+            taken.price_micros
         };
         Token { bytes, expires_ms, price_micros }
     }
 
-    /// Counts a token that a leader has issued for this node. The exchange brings it only a second later, and the node's own
-    /// tokens could meanwhile exceed the listener's cap.
+    /// Counts a token towards its listener's frequency cap as soon as a leader has issued it for this node. The regular exchange
+    /// with the leader reports the token only a second later, and this node could exceed the cap in the meantime.
     pub(crate) fn count_for_cap(&self, cell: &Cell, token: &Token) {
         if !cell.view().settings.frequency.is_set() || !cell.shard.knows_listeners() {
             return;
