@@ -1,4 +1,4 @@
-//! When traffic makes a cell's next step due.
+//! Decides when a cell's next step is due.
 //!
 //! On the leader, a step runs the controller. On another node, a step sends a report to the leader. A step costs the
 //! same however little it learns, so a campaign with little traffic steps seldom. The cost of many campaigns therefore
@@ -18,7 +18,7 @@ const STEPS_MIN: u64 = 1_000;
 pub const BUSY_INTERVAL_MAX_MS: u64 = 1_000;
 /// The time between a node's regular calls to a leader. A busy cell reports in each of them.
 pub const CALL_EVERY_MS: u64 = BUSY_INTERVAL_MAX_MS;
-/// Longest interval of a cell below its threshold. It grows in proportion to the threshold.
+/// The longest interval of a cell below its step threshold. The limit grows in proportion to that threshold.
 const SLOW_INTERVAL_MAX_MS: u64 = 30_000;
 /// A quiet follower reports when it has counted this many opportunities.
 pub const QUIET_OPPORTUNITIES: u64 = 64;
@@ -34,7 +34,7 @@ pub const LOOKAHEAD_TICKS: u64 = 3;
 const FOLLOWER_LOOKAHEAD_MS: u64 = 3_000;
 /// A follower without an allowance repeats its request after this many ticks, as long as the leader has tokens.
 const TICKS_BETWEEN_REQUESTS: u64 = 2;
-/// The opportunities for whose time a due step may wait.
+/// A due step may wait for as long as this many opportunities usually take to arrive.
 const DELAY_OPPORTUNITIES: u64 = 4;
 /// The longest delay of a cell for which a claim or another node waits.
 const URGENT_DELAY_MAX_MS: u64 = 500;
@@ -81,7 +81,7 @@ pub fn quiet_ms(flight_ms: u64, nodes: usize, steady_ms: u64) -> u64 {
     (flight_ms / reports).min(QUIET_MAX_MS).min(steady_ms)
 }
 
-/// Lets a follower's cell that issues no token put off its next report. The default puts off nothing.
+/// Lets a follower's cell postpone its next report while it issues no token. The default value postpones nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quiet {
     /// The report is due this long after the previous one.
@@ -120,13 +120,17 @@ impl Cadence {
         let threshold = step_threshold(learned);
         let slow_max_ms = SLOW_INTERVAL_MAX_MS * threshold / FIRST_STEP_THRESHOLD;
         let elapsed_ms = monotonic_ms.saturating_sub(self.last_step_ms);
-        let interval_ms = match opportunities {
+        let interval_ms = if self.interval_ms == 0 {
             // The first step cannot measure a rate.
-            _ if self.interval_ms == 0 => site.tick_ms,
+            site.tick_ms
+        } else if opportunities >= threshold {
             // A busy cell steps at every tick at first, and then less and less often.
-            _ if opportunities >= threshold => (2 * self.interval_ms).min(BUSY_INTERVAL_MAX_MS),
-            0 => slow_max_ms,
-            few => (elapsed_ms.saturating_mul(threshold) / few).clamp(self.interval_ms.min(slow_max_ms), slow_max_ms),
+            (2 * self.interval_ms).min(BUSY_INTERVAL_MAX_MS)
+        } else {
+            // Without any opportunity, the cell gets the longest interval.
+            let until_threshold_ms =
+                elapsed_ms.saturating_mul(threshold).checked_div(opportunities).unwrap_or(slow_max_ms);
+            until_threshold_ms.clamp(self.interval_ms.min(slow_max_ms), slow_max_ms)
         };
         let interval_ms = interval_ms.max(site.tick_ms).min(flight_ms / STEPS_MIN);
         Self { last_step_ms: monotonic_ms, interval_ms, learned }
@@ -135,9 +139,12 @@ impl Cadence {
     /// How long a due step may wait if a node cannot make all steps at once, as at midnight. That is the time in which
     /// the cell usually gets a few opportunities, so each waiting cell loses about the same number.
     pub fn delay_max_ms(self, monotonic_ms: u64, backlog: Backlog) -> u64 {
-        let since_step_ms = monotonic_ms.saturating_sub(self.last_step_ms).checked_div(backlog.opportunities);
-        let between_ms = (self.interval_ms / step_threshold(self.learned)).min(since_step_ms.unwrap_or(u64::MAX));
-        (DELAY_OPPORTUNITIES * between_ms).min(if backlog.is_urgent { URGENT_DELAY_MAX_MS } else { u64::MAX })
+        // Estimate the time between two opportunities from the cadence and from the backlog, and use the shorter one.
+        let by_cadence_ms = self.interval_ms / step_threshold(self.learned);
+        let elapsed_ms = monotonic_ms.saturating_sub(self.last_step_ms);
+        let by_backlog_ms = elapsed_ms.checked_div(backlog.opportunities).unwrap_or(u64::MAX);
+        let delay_ms = DELAY_OPPORTUNITIES * by_cadence_ms.min(by_backlog_ms);
+        if backlog.is_urgent { delay_ms.min(URGENT_DELAY_MAX_MS) } else { delay_ms }
     }
 }
 
@@ -179,10 +186,10 @@ pub struct Backlog {
     pub is_urgent: bool,
     /// The cell is on a follower that may get an allowance, and the leader had tokens when it last answered.
     pub may_request: bool,
-    /// What the leader's latest answer allows a follower.
+    /// How long the leader's latest answer lets a follower postpone its report.
     pub quiet: Quiet,
-    /// The leader's latest answer has allowed a quiet of at least [`CALL_EVERY_MS`]. It does not while the weights are new
-    /// and change quickly, or in a flight of minutes.
+    /// The leader's latest answer lets the cell be quiet for at least [`CALL_EVERY_MS`]. This is false while the weights are
+    /// new and change quickly, and in a flight that lasts only minutes.
     pub is_steady: bool,
     /// A bid or a winner has found no token on this follower, and its request for an allowance is still open.
     pub misses_tokens: bool,
@@ -221,8 +228,8 @@ impl Outlook {
         }
     }
 
-    /// The same for a follower's cell whose node makes its next regular call to the leader at `call_ms`. A report waits for
-    /// a regular call, unless the cell needs tokens or new weights, or answers a recall.
+    /// The monotonic time at which a follower's cell reports, if its node's next regular call to the leader is at `call_ms`.
+    /// A report waits for a regular call, unless the cell needs tokens or new weights, or answers a recall.
     ///
     /// On a large cluster, most cells have only a few opportunities and win none. Their requests for allowances are a
     /// precaution, and wait too.
@@ -241,8 +248,14 @@ impl Outlook {
             // This may be a burst after a pause, for which the weights are outdated.
             return with_call_ms.min(due_ms);
         }
-        let renewal_ms = self.supply.filter(|_| needs_tokens).and_then(|supply| self.renewal_ms(supply, at));
-        with_call_ms.min(due_ms.max(call_ms)).min(renewal_ms.unwrap_or(u64::MAX))
+        let report_ms = with_call_ms.min(due_ms.max(call_ms));
+        if needs_tokens
+            && let Some(supply) = self.supply
+            && let Some(renewal_ms) = self.renewal_ms(supply, at)
+        {
+            return report_ms.min(renewal_ms);
+        }
+        report_ms
     }
 
     /// Whether new takes are using up the allowance. Without new takes, a grant that was just refused is not requested
@@ -260,7 +273,7 @@ impl Outlook {
         let Self { site, cadence, takes, supply } = *self;
         // A follower that issues tokens reports often, so that it soon learns when the actor has failed.
         let is_busy = supply.is_none()
-            || takes > 0 && !site.is_leader
+            || (takes > 0 && !site.is_leader)
             || backlog.opportunities >= step_threshold(cadence.learned);
         let interval_ms = if is_busy { cadence.interval_ms.min(BUSY_INTERVAL_MAX_MS) } else { cadence.interval_ms };
         let quiet_ms = if self.is_quiet(backlog) { backlog.quiet.interval_ms } else { 0 };

@@ -6,14 +6,15 @@ pub(super) const SHARE_PRIOR: f64 = 20.0;
 /// Older placements fade beyond this number, so that the share follows a change.
 pub(super) const SHARE_MEMORY: f64 = 5_000.0;
 
-/// Lowest billable share believed: with a lower one, a few tokens would be planned to hold the whole budget.
+/// The lower limit of the billable share. With a lower share, the plan would issue so many tokens for each billed play
+/// that they would reserve the whole budget.
 const MIN_BILLABLE_SHARE: f64 = 0.001;
 
-/// A billable share that is known from other tokens than those with the latest outcomes.
+/// A billable share that was measured on other tokens. It replaces the share that the pacer learns from the latest outcomes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct KnownShare {
     pub(super) share: f64,
-    /// The number of those tokens.
+    /// The number of tokens on which the share was measured.
     pub(super) tokens: f64,
 }
 
@@ -23,13 +24,16 @@ pub struct KnownShare {
 /// so the share is too high until then.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct BillableShare {
+    /// The share that is assumed before any outcome is known.
     prior: f64,
+    /// The placements that have billed (decayed).
     billed: f64,
+    /// The placements whose outcome is known (decayed).
     known: f64,
 }
 
 impl BillableShare {
-    /// Only the owner's guess, clamped to what is plausible.
+    /// Starts from the owner's estimate of the share, clamped to a plausible range.
     pub(super) fn new(prior: f64) -> Self {
         let prior = if prior.is_finite() { prior.clamp(MIN_BILLABLE_SHARE, 1.0) } else { 1.0 };
         BillableShare { prior, billed: 0.0, known: 0.0 }
@@ -39,12 +43,13 @@ impl BillableShare {
     pub(super) fn restore(prior: f64, billed: f64, known: f64) -> Self {
         let mut share = BillableShare::new(prior);
         if billed.is_finite() && known.is_finite() && billed >= 0.0 && known >= billed {
-            (share.billed, share.known) = (billed, known);
+            share.billed = billed;
+            share.known = known;
         }
         share
     }
 
-    /// Placements that were billed, and others that were skipped, released or never reported.
+    /// Counts new outcomes. `unbilled` is the number of placements that were skipped, released or never reported.
     pub(super) fn observe(&mut self, billed: u64, unbilled: u64) {
         self.billed += billed as f64;
         self.known += (billed + unbilled) as f64;
@@ -85,8 +90,9 @@ impl BillableShare {
 /// arrive, which takes at most a hold time. This peak outlasts that dip.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PeakShare {
-    /// The peaks of the previous period and of the current one, and when the current one began.
+    /// The peaks of the previous period and of the current one. A period lasts one hold time.
     peaks: [f64; 2],
+    /// When the current period began.
     since_ms: u64,
 }
 

@@ -1,18 +1,20 @@
 //! Learns how many tokens a campaign issues for each bid that wins by its relevance and its boost.
 //!
-//! That ratio is about 1 if nodes build the slates. A ranker's own model may follow one score in a hundred, or add tracks that
-//! no boost would have moved. The memory is therefore counted in tokens. The code calls such a bid an *offer*, and a request
-//! for its token a *claim*.
+//! The code calls such a bid an *offer*, and a request for its token a *claim*. There is about one claim for each offer if
+//! nodes build the slates. A ranker's own model may claim only one offer in a hundred, or claim tracks that no boost would
+//! have moved. The memory of the estimate is therefore measured in claims and not in offers.
 
-/// The offers that count as claimed before the first one.
+/// The estimate starts as if this many offers had been made and claimed, so the ratio begins at 1.
 const PRIOR: f64 = 1.0;
 /// The claims after which older counts have a third of their weight.
 const MEMORY: f64 = 25.0;
-/// The memory lasts at least this long, or this part of a short flight.
+/// The memory lasts at least this long, except in a short flight.
 const MEMORY_MIN_MS: u64 = 30_000;
+/// In a short flight, the minimum memory is the flight's length divided by this. A flight of 200 seconds gives 10 seconds.
 const FLIGHT_PART: u64 = 20;
-/// The lowest and the highest ratio that the plan makes up for.
+/// The lowest number of claims per offer for which the plan compensates.
 const SHARE_MIN: f64 = 1e-4;
+/// The highest number of claims per offer for which the plan compensates.
 const SHARE_MAX: f64 = 100.0;
 
 /// Decayed counts of offers and claims.
@@ -28,7 +30,8 @@ impl ClaimedShare {
         // The expected claims count too. Otherwise the share would never notice that claims have stopped.
         let by_claims = (claimed as f64).max(offered as f64 * self.mean()) / MEMORY;
         // An offer and its claim may be reported in different steps, so the memory must span the time between them.
-        let by_time = elapsed_ms as f64 / MEMORY_MIN_MS.min(flight_ms / FLIGHT_PART).max(1) as f64;
+        let memory_min_ms = MEMORY_MIN_MS.min(flight_ms / FLIGHT_PART).max(1);
+        let by_time = elapsed_ms as f64 / memory_min_ms as f64;
         let keep = (-by_claims.min(by_time)).exp();
         self.offered = self.offered * keep + offered as f64;
         self.claimed = self.claimed * keep + claimed as f64;

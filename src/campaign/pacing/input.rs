@@ -10,13 +10,13 @@ pub struct StepInput {
     pub now_ms: u64,
     /// Candidates evaluated that the campaign was eligible for: in flight, on target, at or above the floor.
     pub opportunities: u64,
-    /// Those of them that no boost could have won. This count is an estimate, and `ratios` has no sample of them.
+    /// The opportunities that no boost could have won. This count is an estimate, and `ratios` has no sample of them.
     pub out_of_reach: u64,
     /// Sum of the values of all opportunities.
     pub value_sum: f64,
     /// Sum of their prices in micros.
     pub price_sum_micros: f64,
-    /// Value per micro of the latest opportunities: of all, if there are no more than [`SAMPLES`].
+    /// The value per micro of the latest opportunities within reach, up to [`SAMPLES`] of them.
     pub ratios: [f32; SAMPLES],
     /// The bids that have won by their relevance and their boost.
     pub offered: u64,
@@ -26,9 +26,9 @@ pub struct StepInput {
     pub throttled: u64,
     /// Tokens taken.
     pub takes: u64,
-    /// Their price, at their allowances'.
+    /// The total price of the tokens taken. Each token has the price of its allowance.
     pub taken_micros: u64,
-    /// Lost placements. Those below the relevance floor are no opportunities.
+    /// The lost placements, by reason. Candidates below the relevance floor do not count as opportunities.
     pub lost: Losses,
     /// The placements that the floor promises an opt-in for these opportunities.
     pub floor_due: f64,
@@ -40,9 +40,9 @@ pub struct StepInput {
     pub billed: u64,
     /// Tokens that are no longer expected to bill: skipped, released, or issued and unsettled at their closing.
     pub unbilled: u64,
-    /// How many of those are expected to bill late.
+    /// How many of the `unbilled` tokens are expected to bill late after all.
     pub awaited: f64,
-    /// The billable share, if these counts must teach nothing.
+    /// The billable share, if the pacer must use this one instead of learning it from `billed` and `unbilled`.
     pub share: Option<KnownShare>,
     /// Billed so far, in total.
     pub settled_micros: u64,
@@ -68,7 +68,8 @@ pub struct DaySpend {
 }
 
 impl StepInput {
-    /// The opportunities that the campaign won.  A node of feature level 8 can also take a token without a claim.
+    /// The opportunities that the campaign won. These are its winning bids, plus the tokens that were taken without a
+    /// claim, as a node of feature level 8 can do.
     pub fn wins(&self) -> u64 {
         self.takes.saturating_sub(self.claimed) + self.offered
     }
@@ -78,7 +79,7 @@ impl StepInput {
         self.opportunities > 0 || self.takes > 0 || self.claimed > 0
     }
 
-    /// The opportunities that `ratios` stands for.
+    /// The opportunities that a boost could have won. `ratios` is a sample of them.
     pub fn within_reach(&self) -> u64 {
         self.opportunities.saturating_sub(self.out_of_reach)
     }
@@ -88,9 +89,10 @@ impl StepInput {
         &self.ratios[..self.within_reach().min(SAMPLES as u64) as usize]
     }
 
-    /// Adds what another node saw in the same time. Sums of money, and what is known only in total, stay as they are.
+    /// Adds the traffic that another node counted in the same period. The billing counts and the ledger's totals do not change.
     pub fn add(&mut self, other: &StepInput) {
-        // Of the samples each keeps a part as large as its part of the opportunities.
+        // Each node contributes samples in proportion to its opportunities. With 300 here and 100 there, three quarters
+        // of the samples are kept.
         let known = |opportunities: u64| opportunities.min(SAMPLES as u64) as usize;
         let mine = self.within_reach();
         let theirs = other.within_reach();
@@ -117,15 +119,15 @@ impl StepInput {
 /// Money of the tokens that were handed out from allowances that are still open.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Holds {
-    /// All of them.
+    /// The price of all these tokens.
     pub issued_micros: u64,
-    /// Of these, settled.
+    /// The part of `issued_micros` that was billed.
     pub settled_micros: u64,
-    /// Of these, released.
+    /// The part of `issued_micros` that callers have released.
     pub released_micros: u64,
-    /// Of these, neither settled nor released, and reported as skipped.
+    /// The part of `issued_micros` that was reported as skipped, and is neither settled nor released.
     pub skipped_micros: u64,
-    /// Beside these, what the tokens of closed allowances are expected to bill late.
+    /// What the tokens of closed allowances are expected to bill late. This is not a part of `issued_micros`.
     pub late_micros: u64,
     /// The price of the plays that can no longer bill, and that must not be replaced while reports are missing.
     pub missing_micros: u64,
@@ -137,18 +139,18 @@ impl Holds {
         self.late_micros.saturating_add(self.missing_micros)
     }
 
-    /// What is still expected to settle, if `share` of the tokens become billable. Tokens settle once, so this falls to
-    /// zero although unbilled tokens stay open until their allowance closes.
+    /// The money that is still expected to settle, if `share` of the tokens bill. With 100 issued, 60 settled and a share of
+    /// 0.8, that is 20. It never exceeds the money of the tokens whose outcome is unknown.
     pub(super) fn expected_micros(&self, share: f64) -> f64 {
         (self.issued_micros as f64 * share - self.settled_micros as f64).clamp(0.0, self.undecided_micros())
     }
 
-    /// Neither settled, released nor skipped.
+    /// The money of the issued tokens that are neither settled, released nor skipped.
     pub(super) fn undecided_micros(&self) -> f64 {
         (self.pending_micros() - self.skipped_micros as f64).max(0.0)
     }
 
-    /// Neither settled nor released.
+    /// The money of the issued tokens that are neither settled nor released.
     pub(super) fn pending_micros(&self) -> f64 {
         (self.issued_micros as f64 - self.settled_micros as f64 - self.released_micros as f64).max(0.0)
     }

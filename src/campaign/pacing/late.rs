@@ -19,18 +19,27 @@ const KNOWN_TOKENS: f64 = 20.0;
 const ASSUMED_BILLABLE_SHARE: f64 = 0.8;
 /// The share of all placements that is assumed never to be reported.
 const ASSUMED_UNREPORTED_SHARE: f64 = 0.1;
-/// Further reports are expected in full up to the first age, and no longer from the second.
-const EXPECTED_AGE_MS: (f64, f64) = (3.0 * DAY_MS as f64, 7.0 * DAY_MS as f64);
-/// These ages apply instead while less than this share of the silent tokens has ever been reported.
-const UNLIKELY_AGE_MS: (f64, f64) = (2.0 * DAY_MS as f64, 3.0 * DAY_MS as f64);
+/// Reports that are assumed to be on their way are expected in full up to the age `full_ms`. The expectation then falls
+/// linearly to 0 at the age `last_ms`.
+struct ReportAges {
+    full_ms: f64,
+    last_ms: f64,
+}
+
+/// The ages that normally apply.
+const EXPECTED_AGES: ReportAges = ReportAges { full_ms: 3.0 * DAY_MS as f64, last_ms: 7.0 * DAY_MS as f64 };
+/// The ages that apply while late reports are rare.
+const UNLIKELY_AGES: ReportAges = ReportAges { full_ms: 2.0 * DAY_MS as f64, last_ms: 3.0 * DAY_MS as f64 };
+/// Late reports are rare while less than this share of the silent tokens has ever been reported.
 const LATE_SHARE_MIN: f64 = 0.1;
-/// Both hold only once this share of all placements has been reported. Otherwise the usual delay is still unknown.
+/// The ages apply only once this share of all placements has been reported. Until then, the usual delay is unknown.
 const REPORTED_SHARE_MIN: f64 = 0.05;
 
 /// The chances of a campaign's silent tokens at one moment.
 pub(super) struct Chances {
-    /// By age, what the shard has learned, and the same with the reports that it assumes to be on their way.
+    /// For each age in periods of `PERIOD_MS`, the chance to bill that the shard has observed.
     learned: Vec<f64>,
+    /// For each age, the chance including the reports that are assumed to be on their way.
     assumed: Vec<f64>,
     /// The share of all placements that bills, as far as it is known without the campaign's own reports.
     pub(super) billable_share: f64,
@@ -38,7 +47,7 @@ pub(super) struct Chances {
 }
 
 impl Chances {
-    /// No token bills late.
+    /// The chances if no token bills late.
     pub(super) fn none(spec: &Spec, now_ms: u64) -> Self {
         Self { learned: Vec::new(), assumed: Vec::new(), billable_share: spec.expected_billable_share, now_ms }
     }
@@ -53,21 +62,22 @@ impl Chances {
         Self { now_ms, ..chances(&silences, book.punctual_plays(), &campaign.spec, window_ms) }
     }
 
-    /// The chance of a token that was issued at this time.
+    /// The chance that a silent token from this time will bill, including the reports that are only assumed.
     pub(super) fn assumed(&self, issued_ms: u64) -> f64 {
         self.assumed.get(self.age(issued_ms)).copied().unwrap_or(0.0)
     }
 
-    /// The part of it that the shard has seen come true.
+    /// The chance that a silent token from this time will bill, judging only by the reports that the shard has seen.
     pub(super) fn learned(&self, issued_ms: u64) -> f64 {
         self.learned.get(self.age(issued_ms)).copied().unwrap_or(0.0)
     }
 
-    /// Older tokens have no chance.
+    /// The age beyond which a token has no chance to bill.
     pub(super) fn age_max_ms(&self) -> u64 {
         self.assumed.iter().rposition(|chance| *chance > 0.0).map_or(0, |last| (last as u64 + 2) * PERIOD_MS)
     }
 
+    /// The age of a token in periods of `PERIOD_MS`.
     fn age(&self, issued_ms: u64) -> usize {
         (self.now_ms / PERIOD_MS).saturating_sub(issued_ms / PERIOD_MS) as usize
     }
@@ -82,6 +92,7 @@ fn chances(silences: &Silences, punctual: f64, spec: &Spec, window_ms: u64) -> C
     // For each known age, the share of the silent tokens that reach it in silence, and the share that bill at it.
     let mut known: Vec<(f64, f64)> = Vec::new();
     let mut older = all;
+    // `left` is the share of the silent tokens that is still unreported at the current age.
     let mut left = 1.0f64;
     for age in 0..ages {
         older -= silences.silent[age] as f64;
@@ -96,16 +107,20 @@ fn chances(silences: &Silences, punctual: f64, spec: &Spec, window_ms: u64) -> C
     }
 
     let billable_share = spec.expected_billable_share.max(ASSUMED_BILLABLE_SHARE);
+    // Estimate the placements for each silent token, which include those that were reported in time.
     let placements_each = 1.0 + punctual / billable_share / all.max(PLAY as f64);
+    // Some placements are never reported. The rest of the unreported tokens is the share that is still awaited.
     let awaited = (left - ASSUMED_UNREPORTED_SHARE * placements_each).max(0.0) / left.max(f64::MIN_POSITIVE);
     let knows_delay = 1.0 - left / placements_each >= REPORTED_SHARE_MIN;
-    let (full_ms, last_ms) = if 1.0 - left < LATE_SHARE_MIN { UNLIKELY_AGE_MS } else { EXPECTED_AGE_MS };
+    let ReportAges { full_ms, last_ms } = if 1.0 - left < LATE_SHARE_MIN { UNLIKELY_AGES } else { EXPECTED_AGES };
     let assumed = |age: usize| {
         let in_time = (last_ms - (age as u64 * PERIOD_MS) as f64) / (last_ms - full_ms);
         billable_share * awaited * if knows_delay { in_time.clamp(0.0, 1.0) } else { 1.0 }
     };
     let mut assumed: Vec<f64> = (0..ages).map(assumed).collect();
     let mut learned = vec![0.0; known.len()];
+    // Go from the oldest known age to the youngest. The chance at an age is the share that bills at that age or later,
+    // divided by the share that reaches it. `unseen` is the share that is assumed to bill after all known ages.
     let unseen = assumed.get(known.len()).map_or(0.0, |chance| chance * left);
     let mut later = 0.0;
     for (age, (reaching, played)) in known.into_iter().enumerate().rev() {

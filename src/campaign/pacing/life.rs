@@ -1,24 +1,28 @@
-//! Chooses for how long the tokens of an allowance are issued.
+//! Chooses an allowance's *life*, which is the time during which a cell may issue its tokens.
 
 use crate::{
     limits::{ALLOWANCE_LIFE_MAX_MS, ALLOWANCE_LIFE_MIN_MS},
     traffic::Batches,
 };
 
-/// The longest life that only saves grants. A deleted campaign stays until its allowances close.
+/// A long flight extends the life to at most this. The limit exists because a deleted campaign stays in the book until its
+/// allowances close.
 const LIFE_BY_FLIGHT_MAX_MS: u64 = 600_000;
 
 /// An allowance lasts for at most this share of a batch, so that its unused money can serve the same batch again.
 const SHARE_OF_BATCH: f64 = 0.05;
 
-/// The longest life during a batch.
+/// The longest life of an allowance while a batch of requests is running.
 pub(super) fn in_batch_ms(batches: &Batches) -> u64 {
     ((SHARE_OF_BATCH * batches.batch_ms) as u64).max(ALLOWANCE_LIFE_MIN_MS)
 }
 
-/// How long an allowance's tokens are issued. The life covers ten takes, so that allowances are not renewed all the time.
-/// It is short beside the hold time, because both strand money. In a long flight it is longer, because that strands
-/// almost nothing, and grants are most of what a quiet campaign costs.
+/// The life of an allowance. It is the longest of these three times, within fixed limits:
+///
+/// - An eighth of the hold time. Unused money stays reserved during both times, so the life adds little to that.
+/// - The time of ten takes, so that allowances are not renewed all the time.
+/// - A thousandth of the remaining flight. That ties up almost no money, and saves grants, which are most of the work
+///   that a quiet campaign causes.
 pub fn allowance_life_ms(hold_ms: u64, between_takes_ms: u64, flight_left_ms: u64) -> u64 {
     let by_flight_ms = (flight_left_ms / 1_000).min(LIFE_BY_FLIGHT_MAX_MS);
     let life_ms = (hold_ms / 8).max(between_takes_ms.saturating_mul(10)).max(by_flight_ms);

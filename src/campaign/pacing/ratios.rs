@@ -1,7 +1,9 @@
-//! What a campaign could buy at which value: how its opportunities are distributed by value per price.
+//! A histogram of a campaign's opportunities by their *ratio*, which is their value divided by their price.
+//!
+//! The pacer reads its threshold from the histogram. Older opportunities gradually lose their weight.
 
-/// Width of a bin in the logarithm of the ratio. Values are scattered by as much (see [`crate::score::scattered`]), so
-/// that opportunities of one and the same value spread over two neighbours, and fill only the near parts of them.
+/// The width of a bin, in the logarithm of the ratio. [`crate::score::scattered`] varies each value by the same width,
+/// so opportunities of equal value spread over at most two adjacent bins.
 const WIDTH: f64 = crate::score::SCATTER;
 
 /// The most bins. They span a factor of nine million below the highest ratio, and the lowest bin takes all below that.
@@ -10,11 +12,14 @@ const BINS: usize = 160;
 /// The highest bin is dropped when its share of the money has faded below this.
 const FADED: f32 = 1e-7;
 
-/// Takes after which older opportunities have a third of their weight: enough of the best ones to tell where these begin.
+/// The memory of the histogram spans about this many opportunities that pass the threshold. If 1 % pass, that makes
+/// 5,000 opportunities. After that many, the older ones have about a third of their weight.
 const TAKES: f64 = 50.0;
 
-/// The shortest and the longest such memory, opportunities.
-const MEMORY: (f64, f64) = (400.0, 20_000.0);
+/// The shortest memory of the histogram, in opportunities.
+const MEMORY_MIN: f64 = 400.0;
+/// The longest memory of the histogram, in opportunities.
+const MEMORY_MAX: f64 = 20_000.0;
 
 /// The histogram is outdated when this many more opportunities should have passed its threshold than really did.
 const SHORTFALL_MAX: f64 = 12.0;
@@ -31,7 +36,8 @@ const SHORTFALL_STEP_MAX: f64 = 0.05;
 pub(super) struct Bin {
     /// Price of its opportunities, micros (decayed).
     pub(super) micros: f32,
-    /// Where in the bin this money lies, from 0 to 1: the sum over the opportunities, each as often as its micros.
+    /// The sum of price times position over its opportunities. A position runs from 0 at the bin's lower end to 1 at its
+    /// upper end, so `places / micros` is the mean position of the money.
     pub(super) places: f32,
 }
 
@@ -44,8 +50,9 @@ pub(super) struct Ratios {
     bins: Vec<Bin>,
     /// Opportunities (decayed).
     count: f64,
-    /// The latest threshold, and the share of the opportunities that it should let pass.
+    /// The latest threshold.
     threshold: f64,
+    /// The share of the opportunities that should pass that threshold.
     share: f64,
     /// A cumulative sum (CUSUM) of the opportunities that should have passed the threshold and did not.
     shortfall: f64,
@@ -68,11 +75,14 @@ impl Ratios {
         if is_outdated {
             *self = Self::default();
         }
-        let keep = (-count / (TAKES / self.share).clamp(MEMORY.0, MEMORY.1)).exp();
+        let memory = (TAKES / self.share).clamp(MEMORY_MIN, MEMORY_MAX);
+        let keep = (-count / memory).exp();
         self.scale(keep as f32);
         self.count = self.count * keep + count;
-        let each = (count * price_micros / ratios.len() as f64) as f32;
-        valued().for_each(|ratio| self.add(ratio.ln(), each));
+        let micros_per_sample = (count * price_micros / ratios.len() as f64) as f32;
+        for ratio in valued() {
+            self.add(ratio.ln(), micros_per_sample);
+        }
         let faded = FADED * self.bins.iter().map(|bin| bin.micros).sum::<f32>();
         while self.bins.pop_if(|bin| bin.micros <= faded).is_some() {}
         is_outdated
@@ -84,6 +94,7 @@ impl Ratios {
             self.from = logarithm;
         }
         let number = ((logarithm - self.from) / WIDTH).floor();
+        // These many bins must be added at the lower and the upper end. A negative number casts to 0.
         let below = (-number as usize).min(BINS - self.bins.len());
         let above = (number as usize + 1).saturating_sub(self.bins.len());
         if below + above > 0 {
@@ -91,6 +102,7 @@ impl Ratios {
             self.bins.reserve_exact(below + above);
             self.bins.splice(..0, std::iter::repeat_n(Bin::default(), below));
             self.bins.resize(self.bins.len() + above, Bin::default());
+            // If there are too many bins now, the lowest ones are merged.
             let excess = self.bins.len().saturating_sub(BINS);
             let folded: f32 = self.bins.drain(..excess).map(|bin| bin.micros).sum();
             self.bins[0].micros += folded;
@@ -105,12 +117,13 @@ impl Ratios {
 
     fn scale(&mut self, factor: f32) {
         for Bin { micros, places } in &mut self.bins {
-            (*micros, *places) = (*micros * factor, *places * factor);
+            *micros *= factor;
+            *places *= factor;
         }
     }
 
-    /// The ratio above which opportunities cost `rho_micros` per opportunity, all counted; 0 if all of them together cost
-    /// less. `None` before the first one.
+    /// Sets and returns the threshold at which the campaign spends `rho_micros` per opportunity, averaged over passing and
+    /// failing ones. It is 0 if even all opportunities together cost less, and `None` while the histogram is empty.
     pub(super) fn threshold(&mut self, rho_micros: f64) -> Option<f64> {
         if self.bins.is_empty() {
             return None;
@@ -126,13 +139,14 @@ impl Ratios {
         self.share
     }
 
-    /// The ratio above which this much money lies.
+    /// The ratio above which the opportunities cost `wanted` micros in total, or 0 if all of them cost no more than that.
     fn ratio_with_above(&self, wanted: f64) -> f64 {
         let mut above = 0.0;
         for (at, bin) in self.bins.iter().enumerate().rev() {
             let micros = f64::from(bin.micros);
             if micros > 0.0 && above + micros > wanted {
-                // As if it were spread evenly from one end of the bin, so far that its middle is where it is.
+                // Assume that the money is spread evenly over a range that touches one end of the bin and is centred on
+                // the money's mean position. A mean of 0.2 gives the range 0 to 0.4, and a mean of 0.9 gives 0.8 to 1.
                 let middle = (f64::from(bin.places) / micros).clamp(0.0, 1.0);
                 let from = (2.0 * middle - 1.0).max(0.0);
                 let to = (2.0 * middle).min(1.0);
@@ -144,14 +158,14 @@ impl Ratios {
         0.0
     }
 
-    /// The price of all opportunities changed by this factor.
+    /// Adjusts the histogram after the price of all opportunities has changed by this factor.
     pub(super) fn reprice(&mut self, factor: f64) {
         self.from -= factor.ln();
         self.threshold /= factor;
         self.scale(factor as f32);
     }
 
-    /// To be stored.
+    /// The state to store in a checkpoint.
     pub(super) fn parts(&self) -> Parts {
         Parts { from: self.from, first: 0, bins: self.bins.clone(), count: self.count }
     }
@@ -160,15 +174,19 @@ impl Ratios {
     pub(super) fn restore(Parts { from, first, bins, count }: Parts) -> Option<Self> {
         let sound = from.is_finite() && count.is_finite() && count > 0.0;
         let fits = !bins.is_empty() && first.checked_add(bins.len()).is_some_and(|end| end <= BINS);
-        let all = bins.iter().flat_map(|bin| [bin.micros, bin.places]).all(|sum| sum.is_finite() && sum >= 0.0);
+        let has_valid_sums =
+            bins.iter().flat_map(|bin| [bin.micros, bin.places]).all(|sum| sum.is_finite() && sum >= 0.0);
         // Programs before feature level 4 never moved their bins. After an extreme first ratio, they put all later ones
         // into one of the outermost bins.
         let half = bins.iter().map(|bin| bin.micros).sum::<f32>() / 2.0;
         let is_at_top = first.checked_add(bins.len()) == Some(BINS);
-        let ends = [bins.first().filter(|_| first == 0 && bins.len() > 2), bins.last().filter(|_| is_at_top)];
-        let is_stuck = ends.into_iter().flatten().any(|bin| bin.micros > half);
+        let is_stuck_low = first == 0 && bins.len() > 2 && bins[0].micros > half;
+        let is_stuck_high = is_at_top && bins.last().is_some_and(|bin| bin.micros > half);
+        if !sound || !fits || !has_valid_sums || is_stuck_low || is_stuck_high {
+            return None;
+        }
         let from = from + WIDTH * first as f64;
-        (sound && fits && all && !is_stuck).then_some(Ratios { from, bins, count, share: 1.0, ..Self::default() })
+        Some(Ratios { from, bins, count, share: 1.0, ..Self::default() })
     }
 }
 

@@ -3,9 +3,10 @@
 //! A token is *silent* if its hold time has ended without a report of its play. Its money is free again, but pacing must
 //! not spend it twice. The [`watermark`](super::watermark) divides the silent tokens into two kinds.
 //!
-//! - Usual silence is evidence. Such a token counts with the chance that it still bills [`late`](super::late).
-//! - A token in a gap counts at the billable share of the tokens outside the gaps, and teaches nothing. That holds even if
-//!   it can no longer bill, because replacing it would only give away further plays until the reports resume.
+//! - If the usual share of the tokens around it was reported, the token counts with its chance to bill [`late`](super::late).
+//! - A *gap* is a period whose reports are missing. A token in a gap counts at the billable share of the tokens outside the
+//!   gaps, and the pacer does not learn from it. That holds even if it can no longer bill, because replacing it would only
+//!   give away further plays until the reports resume.
 
 use super::{
     billable::{KnownShare, SHARE_MEMORY, SHARE_PRIOR},
@@ -19,34 +20,43 @@ use crate::{
     proto::{Cohort, Counters, PastTokens},
 };
 
-/// A campaign's tokens are read this many times in its flight, within these bounds on the interval.
+/// A *reading* goes through a campaign's closed allowances in the book. A flight has about this many readings.
 const READINGS: u64 = 1_000;
-const READING_INTERVAL_MS: (u64, u64) = (1_000, 600_000);
-/// They are read sooner if this many have expired, which would otherwise move the billable share.
+/// The lower limit of the regular interval between two readings.
+const READING_INTERVAL_MIN_MS: u64 = 1_000;
+/// The upper limit of the regular interval between two readings.
+const READING_INTERVAL_MAX_MS: u64 = 600_000;
+/// A reading comes early once this many tokens have expired since the last one. They would otherwise move the billable share.
 const EXPIRED_UNREAD_MAX: u64 = 100;
-/// With a late window of this length, the book remembers enough by itself. Its long tail is costly to read, so the interval
-/// is this many times as long until one in so many of the budget's plays has expired or come late.
+/// With a late window of at least this length, the book keeps closed allowances so long that no reading has a deadline.
 const LONG_WINDOW_MS: u64 = DAY_MS;
+/// A long late window is costly to read, so the interval is this many times as long while the campaign is calm.
 const CALM_INTERVALS: u64 = 6;
+/// A campaign is *calm* while at most one in this many of its budget's plays has expired or come late since the last reading.
 const CALM_PART: u64 = 100;
-/// Otherwise an allowance is read at most this long after its hold time. By default, the book forgets it after twice as long.
+/// With a short late window, an allowance is read at most this long after its hold time. By default, the book forgets it
+/// after twice as long.
 const READ_WITHIN_MS: u64 = 300_000;
-/// The most cohorts in a checkpoint.
+/// The most cohorts in a checkpoint. A cohort is a group of consecutive tokens.
 const PAST_COHORTS_MAX: usize = 12;
-/// The book's allowances are put into about this many cohorts, apart from this many latest ones.
+/// The older allowances in the book are grouped into at most this many cohorts.
 const COHORTS: usize = 48;
+/// This many of the latest allowances each form a cohort of their own.
 const LATEST_ALLOWANCES: usize = 12;
-/// The memory of the usual share of reports, and the part of the flight that it lasts at most.
+/// The usual share of reported tokens is learned with a memory of this length.
 const USUAL_MEMORY_MS: u64 = 3 * DAY_MS / 2;
+/// That memory is at most the flight's length divided by this.
 const USUAL_MEMORY_PART: u64 = 5;
-/// A gap that the watermark has passed awaits its backlog for this long, or for this part of the rest of the flight.
+/// When reports have resumed after a gap, the gap's own reports are still expected for this long after its end.
 const BACKLOG_WAIT_MS: u64 = 2 * DAY_MS;
+/// That wait is at most the rest of the flight divided by this.
 const BACKLOG_WAIT_PART: u64 = 3;
-/// Daily logs alone do not keep reports away for this long.
+/// If reports are missing for this long, the delay of daily play logs cannot explain it.
 pub(super) const LONG_STALL_MS: u64 = 5 * DAY_MS / 2;
-/// No token counts as missing for longer.
+/// The report of a token that is older than this no longer counts as missing.
 pub(super) const MISSING_MAX_MS: u64 = 8 * DAY_MS;
-/// If most plays come late, days of spend rest on the billable share. The shard's then weighs as much as this many tokens.
+/// If most plays are reported late, days of spend depend on the estimated billable share. The shard's share then serves as
+/// a prior that weighs as much as this many tokens.
 const LATE_SHARE_PRIOR: f64 = 300.0;
 /// If this share of the tokens outlives its hold time, the punctual reports say too little about the billable share.
 const OFTEN_SILENT: f64 = 0.1;
@@ -64,7 +74,7 @@ pub struct Silence {
     pub assumed_micros: u64,
     /// The highest share of a gap's expected plays that is only assumed, among the gaps beyond the watermark.
     pub assumed_share: f32,
-    /// The chance that a token bills which has just become silent.
+    /// The chance that a token which has just become silent will still bill.
     pub late_chance: f64,
     /// The billable share, if the pacer must not learn it from the latest outcomes.
     pub share: Option<KnownShare>,
@@ -77,10 +87,13 @@ pub struct Silence {
 pub(super) struct SilenceWatch {
     /// The tokens that can no longer bill, which the book forgets.
     past: PastTokens,
+    /// The estimate of the latest reading.
     read: Silence,
-    /// The time, the day and the counters of that reading.
+    /// The time of that reading.
     at_ms: u64,
+    /// The campaign's day at that reading.
     day: Option<u32>,
+    /// The campaign's counters at that reading.
     counters: Counters,
 }
 
@@ -110,6 +123,7 @@ impl SilenceWatch {
             self.counters = campaign.counters;
             self.read = self.read_book(book, campaign);
         }
+        // Correct the reading for the tokens that have expired or were reported late since then.
         let expired = self.since_reading(campaign, Counters::ever_expired);
         let reported = self.since_reading(campaign, Counters::late_plays);
         let added_micros = (expired as f64 * self.read.late_chance * spec.price_micros as f64) as u64;
@@ -121,25 +135,29 @@ impl SilenceWatch {
         }
     }
 
+    /// Whether it is time to read the book again.
     fn is_due(&self, campaign: &CampaignState, now_ms: u64) -> bool {
         let spec = &campaign.spec;
-        let (shortest_ms, longest_ms) = READING_INTERVAL_MS;
-        let mut interval_ms = (spec.end_ms.saturating_sub(spec.start_ms) / READINGS).clamp(shortest_ms, longest_ms);
+        let flight_ms = spec.end_ms.saturating_sub(spec.start_ms);
+        let mut interval_ms = (flight_ms / READINGS).clamp(READING_INTERVAL_MIN_MS, READING_INTERVAL_MAX_MS);
         let expired = self.since_reading(campaign, Counters::ever_expired);
         let changes = expired + self.since_reading(campaign, Counters::late_plays);
         if spec.late_window_ms >= LONG_WINDOW_MS && changes <= spec.budget_micros / spec.price_micros / CALM_PART {
             interval_ms *= CALM_INTERVALS;
         }
+        let is_first_expiry = expired > 0 && self.counters.ever_expired() == 0;
         now_ms.abs_diff(self.at_ms) >= interval_ms
             || expired >= EXPIRED_UNREAD_MAX
-            || expired > 0 && self.counters.ever_expired() == 0
+            || is_first_expiry
             || self.read.due_ms.is_some_and(|due_ms| now_ms >= due_ms)
     }
 
+    /// How much one of the campaign's counters has grown since the latest reading.
     fn since_reading(&self, campaign: &CampaignState, count: fn(&Counters) -> u64) -> u64 {
         count(&campaign.counters).saturating_sub(count(&self.counters))
     }
 
+    /// Makes a new estimate from the campaign's closed allowances, as of `self.at_ms`.
     fn read_book(&mut self, book: &Book, campaign: &CampaignState) -> Silence {
         let now_ms = self.at_ms;
         let spec = &campaign.spec;
@@ -154,6 +172,7 @@ impl SilenceWatch {
         let from_ms = now_ms.saturating_sub(age_max_ms);
         let billable = self.remember(book.closed_tokens(campaign, from_ms, closed_until_ms), campaign, closed_until_ms);
 
+        // The next reading is due soon after the next hold time ends.
         let held = campaign.closed.values().filter(|closed| closed.n > 0).map(|closed| closed.promised_until_ms());
         let next_ms = held.filter(|ms| *ms > closed_until_ms).fold(open_until_ms, u64::min);
         let due_ms = next_ms.clamp(now_ms, now_ms + spec.hold_ms) + READ_WITHIN_MS;
@@ -166,6 +185,7 @@ impl SilenceWatch {
         Silence { due_ms, ..reading.estimate(self.day) }
     }
 
+    /// Finds the gaps among the past tokens and these `billable` ones, whose late windows are still open.
     fn watermark(&self, billable: &[ClosedTokens], CampaignState { spec, .. }: &CampaignState) -> Watermark {
         let memory_ms = USUAL_MEMORY_MS.min(spec.end_ms.saturating_sub(spec.start_ms) / USUAL_MEMORY_PART).max(1);
         Watermark::of(self.cohorts(billable), self.at_ms, memory_ms as f64)
@@ -180,7 +200,8 @@ impl SilenceWatch {
         (self.watermark(&billable, campaign), billable.len())
     }
 
-    /// Adds the tokens that have stopped billing since the previous reading to the past. Returns the others.
+    /// Moves the tokens that can no longer bill from `closed` into `self.past`, unless an earlier reading has counted them.
+    /// Returns the tokens that can still bill.
     fn remember(
         &mut self,
         mut closed: Vec<ClosedTokens>,
@@ -188,11 +209,11 @@ impl SilenceWatch {
         until_ms: u64,
     ) -> Vec<ClosedTokens> {
         // The book drops an allowance at the end of its late window, so the last reading must come before that.
-        let early_ms = READING_INTERVAL_MS.1.min(campaign.spec.late_window_ms / 8);
+        let early_ms = READING_INTERVAL_MAX_MS.min(campaign.spec.late_window_ms / 8);
         let final_ms = |of: &ClosedTokens| of.bills_until_ms.saturating_sub(if of.has_window { early_ms } else { 0 });
         let past = &mut self.past;
         if past.until_ms > self.at_ms + READ_WITHIN_MS {
-            // The clock was ahead.
+            // An earlier reading was made with a clock that was ahead, so its result is discarded.
             *past = PastTokens::default();
         }
         for tokens in closed.extract_if(.., |tokens| final_ms(tokens) <= until_ms) {
@@ -205,13 +226,15 @@ impl SilenceWatch {
         closed
     }
 
-    /// The past and these later tokens, as a bounded number of cohorts.
+    /// Groups the past tokens and these `billable` ones into a bounded number of cohorts, oldest first.
     fn cohorts(&self, billable: &[ClosedTokens]) -> Vec<Cohort> {
         let (older, latest) = billable.split_at(billable.len().saturating_sub(LATEST_ALLOWANCES));
         let mut cohorts = self.past.cohorts.clone();
         for run in older.chunks(older.len() / COHORTS + 1).chain(latest.chunks(1)) {
             let mut sum = cohort(&run[0]);
-            run[1..].iter().for_each(|tokens| sum.append(&cohort(tokens)));
+            for tokens in &run[1..] {
+                sum.append(&cohort(tokens));
+            }
             cohorts.push(sum);
         }
         cohorts.sort_by_key(|cohort| cohort.from_ms);
@@ -347,13 +370,14 @@ impl Reading<'_> {
         (assumed / (gap.tokens as f64 * known.share).max(1.0)).clamp(0.0, 1.0)
     }
 
+    /// Whether the reports of the tokens in this gap that were issued at `issued_ms` are still expected.
     fn awaits_backlog(&self, gap: &Cohort, issued_ms: u64) -> bool {
         let wait_ms = BACKLOG_WAIT_MS.min(self.campaign.spec.end_ms.saturating_sub(gap.until_ms) / BACKLOG_WAIT_PART);
         let is_overdue = self.watermark.has_passed(gap) && self.now_ms.saturating_sub(gap.until_ms) >= wait_ms;
         !is_overdue && self.now_ms.saturating_sub(issued_ms) < MISSING_MAX_MS
     }
 
-    /// The plays of the past tokens beyond the watermark.
+    /// The estimated number of unreported plays among the tokens that can no longer bill and are newer than the watermark.
     fn missing_plays(&self, known: KnownShare) -> f64 {
         let from_ms = self.now_ms.saturating_sub(MISSING_MAX_MS);
         let mut plays = 0.0;

@@ -1,4 +1,4 @@
-//! Tells the silence that is usual for a campaign from reports that are missing.
+//! Distinguishes the tokens that normally go unreported from those whose reports are missing, as in an outage.
 //!
 //! A *cohort* is a run of tokens whose hold times have ended. Neighbouring cohorts are joined unless their shares of
 //! reported tokens clearly differ. The *usual* share is that of the better reported cohorts, because a stalled pipeline can
@@ -10,10 +10,10 @@
 
 use crate::{day::HOUR_MS, proto::Cohort};
 
-/// The logarithm of the likelihood ratio from which two cohorts clearly differ. If 95 % of the tokens are usually
+/// Two cohorts clearly differ if their log-likelihood ratio reaches this value. If 95 % of the tokens are usually
 /// reported, four silent ones in a row reach it.
 const EVIDENCE_MIN: f64 = 7.0;
-/// The usual share is the one that the cohorts with this part of all weight reach.
+/// The usual share is a weighted quantile. The best reported cohorts that hold this part of all weight reach or exceed it.
 const BETTER_PART: f64 = 0.25;
 /// A gap has less than this part of the usual share.
 const GAP_BELOW: f64 = 0.85;
@@ -21,8 +21,9 @@ const GAP_BELOW: f64 = 0.85;
 const STOPPED_BELOW: f64 = 0.1;
 /// A gap of this length has lasted longer than any daily rhythm.
 const LASTING_MS: u64 = 30 * HOUR_MS;
-/// In a new campaign, a cohort of this many tokens is also a gap if no more than this share of it was reported.
+/// A cohort of at least this many tokens can be a gap even before a new campaign has a usual share.
 const FIRST_TOKENS_MIN: u64 = 10;
+/// Such a cohort is a gap if at most this share of it was reported. The limit decays as the campaign gets older.
 const FIRST_SHARE_MIN: f64 = 0.05;
 
 impl Cohort {
@@ -50,26 +51,29 @@ impl Cohort {
         self.until_ms - self.from_ms >= LASTING_MS
     }
 
-    /// The logarithm of the likelihood of its reports, if each token had the same chance of one.
+    /// The log-likelihood of the cohort's reports, if each of its tokens had the same chance of being reported.
     fn likelihood(&self) -> f64 {
         let of = |count: u64| if count > 0 { count as f64 * (count as f64 / self.tokens as f64).ln() } else { 0.0 };
         of(self.silent) + of(self.tokens - self.silent)
     }
 
-    /// Its reports, each faded by the age of its token.
+    /// The number of the cohort's reports, each decayed by the age of its token.
     fn weight(&self, now_ms: u64, memory_ms: f64) -> f64 {
         let length = (self.until_ms - self.from_ms).max(1) as f64 / memory_ms;
+        // This is the mean decay relative to the cohort's end, if its tokens are spread evenly over its length.
         let mean_within = -(-length).exp_m1() / length;
         (self.tokens - self.silent) as f64 * faded(self.until_ms, now_ms, memory_ms) * mean_within
     }
 }
 
+/// The factor by which something that happened at `at_ms` has decayed by now.
 fn faded(at_ms: u64, now_ms: u64, memory_ms: f64) -> f64 {
     // The lower bound keeps the last reports before a long silence from losing all weight.
     (-(now_ms.saturating_sub(at_ms) as f64) / memory_ms).exp().max(1e-100)
 }
 
-/// Joins the most similar neighbours, until at most `count_max` cohorts are left and all differ by this `evidence`.
+/// Repeatedly joins the two most similar neighbours. It stops when at most `count_max` cohorts are left, and the
+/// log-likelihood ratio of every two neighbours is at least `evidence`.
 pub(super) fn join(cohorts: &mut Vec<Cohort>, count_max: usize, evidence: f64) {
     let difference = |pair: &[Cohort]| {
         let mut both = pair[0];
@@ -83,6 +87,7 @@ pub(super) fn join(cohorts: &mut Vec<Cohort>, count_max: usize, evidence: f64) {
         let later = cohorts.remove(at + 1);
         cohorts[at].append(&later);
         differences.remove(at);
+        // Only the differences between the joined cohort and its two neighbours have changed.
         for changed in at.saturating_sub(1)..differences.len().min(at + 1) {
             differences[changed] = difference(&cohorts[changed..]);
         }
@@ -101,7 +106,7 @@ pub(super) struct Watermark {
 }
 
 impl Watermark {
-    /// Judges cohorts that are in the order of time. Reports lose two thirds of their weight within `memory_ms`.
+    /// Finds the gaps among these cohorts, which must be oldest first. Reports lose two thirds of their weight in `memory_ms`.
     pub(super) fn of(mut cohorts: Vec<Cohort>, now_ms: u64, memory_ms: f64) -> Self {
         join(&mut cohorts, usize::MAX, EVIDENCE_MIN);
         let Some(first) = cohorts.first() else { return Self::default() };
@@ -110,7 +115,9 @@ impl Watermark {
         let mut watermark = Self { usual, ..Self::default() };
         for cohort in cohorts {
             let share = cohort.reported_share();
-            if share < GAP_BELOW * usual || share <= least && cohort.tokens >= FIRST_TOKENS_MIN {
+            let is_below_usual = share < GAP_BELOW * usual;
+            let is_almost_unreported = share <= least && cohort.tokens >= FIRST_TOKENS_MIN;
+            if is_below_usual || is_almost_unreported {
                 watermark.gaps.push(cohort);
             } else {
                 watermark.at_ms = cohort.until_ms;
@@ -140,6 +147,7 @@ impl Watermark {
     }
 }
 
+/// The share of reported tokens that is usual for these cohorts. See [`BETTER_PART`].
 fn usual_share(cohorts: &[Cohort], now_ms: u64, memory_ms: f64) -> f64 {
     let mut shares: Vec<(f64, f64)> =
         cohorts.iter().map(|cohort| (cohort.reported_share(), cohort.weight(now_ms, memory_ms))).collect();
