@@ -1,11 +1,15 @@
-//! How much traffic a campaign may still expect: a level that adapts, times the shape of a week.
+//! Forecasts a campaign's traffic as a *level* multiplied by the *shape* of a week.
 //!
-//! The shape has 24 x 7 hours (UTC). It starts from what is known of the campaign's markets and is learned hour by
-//! hour; the level (opportunities per millisecond of an average hour) follows within a tenth of the flight, at most
-//! a day, so that a change of traffic is noticed early.
+//! The shape has a weight for each of the 24 x 7 hours (UTC). It starts from what is known of the campaign's markets, and is
+//! learned hour by hour. The *mass* of a period is its length weighted by the shape. For example, an hour with twice the
+//! average traffic has the mass of two hours.
 //!
-//! A pause counts whether or not the campaign's actor was running. Only a small part of an unusually long one counts, because
-//! an outage says little about the traffic after it. If requests come in batches, their [`rhythm`] takes the place of the level.
+//! The level is the number of opportunities per millisecond of mass. Its memory is a tenth of the flight and at most a day,
+//! so that a change of traffic is noticed early.
+//!
+//! A pause in the traffic lowers the level, whether or not the campaign's actor was running. Only a small part of an unusually
+//! long pause counts, because an outage says little about the traffic after it. If requests come in batches, their [`rhythm`]
+//! takes the place of the level.
 
 use std::sync::Arc;
 
@@ -20,11 +24,11 @@ pub use crate::day::HOUR_MS;
 /// Hours of a week.
 pub const HOURS: usize = 168;
 
-/// Monday 00:00 UTC is hour 0; the epoch was a Thursday.
+/// The hour of the week at which the Unix epoch began. That was a Thursday, and Monday 00:00 UTC is hour 0.
 const EPOCH_HOUR: u64 = 72;
 
-/// The level forgets within this share of the flight: short enough to notice a change of traffic while there is
-/// time to make up for it, long enough not to follow noise.
+/// The level's memory, or *window*, is this share of the flight. That is short enough to notice a change of traffic while
+/// there is time to make up for it, and long enough not to follow noise.
 const WINDOW_SHARE_OF_FLIGHT: f64 = 0.1;
 
 /// Shortest memory of the level: 20 steps of 100 ms.
@@ -40,18 +44,19 @@ const BEFORE_FIRST_MAX_MS: u64 = 60_000;
 /// actor has ended for another reason, and may have had traffic since.
 pub(crate) const IDLE_MS: u64 = 120_000;
 
-/// The pause of a batch lasts at least this share of the level's memory, or this long. Shorter pauses even out in the level.
+/// A pause can end a batch only if it lasts at least this share of the level's memory. Shorter ones even out in the level.
 const PAUSE_SHARE_OF_WINDOW: f64 = 0.1;
+/// A pause of this length is always long enough to end a batch.
 const LONG_PAUSE_MS: f64 = 1_800_000.0;
 
 /// A pause counts in full up to this share of the level's memory, which is about two hours in a flight of a week.
 const USUAL_PAUSE_SHARE_OF_WINDOW: f64 = 0.1;
-/// It also counts up to this many mean distances between two opportunities, which sparse traffic reaches by chance.
+/// A pause also counts in full up to this many mean intervals between opportunities. Sparse traffic has such pauses by chance.
 const USUAL_PAUSE_SPACINGS: f64 = 10.0;
-/// It also counts up to this multiple of the longest earlier night, because a pause that comes daily is part of the traffic.
+/// A pause also counts in full up to this multiple of the longest earlier night, because a daily pause is part of the traffic.
 const USUAL_PAUSE_GROWTH: f64 = 1.25;
 
-/// Batches that are at least this far apart do not follow the hours of the listeners.
+/// Batches that are at least this far apart do not follow the listeners' daily pattern, so the plan uses a flat shape.
 const OWN_HOURS_FROM_MS: f64 = 2.0 * HOUR_MS as f64;
 
 /// The same traffic at all hours.
@@ -71,7 +76,8 @@ const DAY_PRIOR_HOURS: f64 = 1.0;
 /// Hours for which an hour of the week must be observed to weigh as much as the same hour of all days.
 const WEEK_PRIOR_HOURS: f64 = 3.0;
 
-/// Opportunities in an hour that make its noise small beside the prior's.
+/// A prior weighs at least as much as the time in which this many opportunities come. Sparse traffic is noisy, and
+/// therefore changes the shape more slowly.
 const PRIOR_OPPORTUNITIES: f64 = 30.0;
 
 /// The shape forgets within eight weeks.
@@ -80,7 +86,7 @@ const SHAPE_MEMORY_MS: f64 = 8.0 * HOURS as f64 * HOUR_MS as f64;
 /// Traffic of each hour of a week relative to the mean hour.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Shape {
-    /// What comes before each hour, and in the whole week, in milliseconds of an average hour.
+    /// The mass from the start of the week to the start of each hour. The last entry is the mass of the whole week.
     before: [f64; HOURS + 1],
 }
 
@@ -90,7 +96,8 @@ impl Shape {
         FLAT
     }
 
-    /// From any non-negative weights, Monday 00:00 UTC first; they are scaled to a mean of 1. Flat if they can't be.
+    /// Scales these hourly weights to a mean of 1. The first one is for Monday 00:00 UTC. The shape is flat if a weight is
+    /// negative or not finite, or if all are 0.
     pub fn from_weights(weights: &[f64; HOURS]) -> Self {
         let usable = weights.iter().all(|w| w.is_finite() && *w >= 0.0);
         let sum: f64 = weights.iter().sum();
@@ -117,11 +124,12 @@ impl Shape {
         (self.before[hour + 1] - self.before[hour]) / HOUR_MS as f64
     }
 
-    /// Traffic between two moments in milliseconds of an average hour; 0 if `until_ms` is not later.
+    /// The length of a period in milliseconds, weighted by the traffic of its hours. It is 0 if `until_ms` is not later.
     pub fn mass(&self, from_ms: u64, until_ms: u64) -> f64 {
         if until_ms <= from_ms { 0.0 } else { (self.cumulative(until_ms) - self.cumulative(from_ms)).max(0.0) }
     }
 
+    /// The mass from the Monday before the Unix epoch until this time.
     fn cumulative(&self, at_ms: u64) -> f64 {
         let hours = at_ms / HOUR_MS + EPOCH_HOUR;
         let weeks = hours / HOURS as u64;
@@ -148,24 +156,27 @@ struct Day {
 /// What is learned about a campaign's traffic.
 #[derive(Clone, Debug)]
 pub struct Traffic {
+    /// The shape that is assumed before any traffic is seen.
     prior: Arc<Shape>,
-    /// The prior until the first hour is over.
+    /// The learned shape. It equals the prior until the first hour is over.
     shape: Arc<Shape>,
     flight_ms: u64,
+    /// The memory of the level.
     window_ms: f64,
     /// Decayed count of opportunities, and the mass of the time in which they came.
     level: Ratio,
-    /// By day of the week; most campaigns have seen a few of them.
+    /// What was seen on each day of the week. A day is allocated on first use, because most campaigns have seen only a few.
     days: [Option<Box<Day>>; 7],
+    /// The time up to which traffic has been counted. This is normally the time of the latest opportunity.
     last_ms: Option<u64>,
     /// Whether `last_ms` comes from a checkpoint, and nothing was observed since.
     is_restored: bool,
     rhythm: Rhythm,
-    /// What the rhythm says.
+    /// The batches that `rhythm` has found, if traffic comes in batches.
     batches: Option<Batches>,
 }
 
-/// Counts over the mass in which they came.
+/// A number of opportunities, and the mass of the time in which they came. Their quotient is the level.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Ratio {
     /// Opportunities.
@@ -175,13 +186,13 @@ pub struct Ratio {
 }
 
 impl Ratio {
-    /// Fades what was there by `keep` and adds what is new.
+    /// Multiplies the earlier count and mass by `keep`, and adds the new ones.
     pub(super) fn add(&mut self, keep: f64, count: f64, mass: f64) {
         self.count = self.count * keep + count;
         self.mass = self.mass * keep + mass;
     }
 
-    /// Counts per mass; `None` while there is neither.
+    /// The count per mass, or `None` while either of them is 0.
     pub(super) fn value(self) -> Option<f64> {
         (self.mass > 0.0 && self.count > 0.0).then(|| self.count / self.mass)
     }
@@ -241,7 +252,7 @@ impl Traffic {
         }
     }
 
-    /// The flight's length changed.
+    /// Adjusts the level's memory to a new length of the flight.
     pub fn set_flight(&mut self, flight_ms: u64) {
         self.flight_ms = flight_ms;
         self.window_ms = window_ms(flight_ms);
@@ -251,7 +262,11 @@ impl Traffic {
     /// counted with the next ones.
     pub fn observe(&mut self, now_ms: u64, n: u64) {
         let is_restored = std::mem::take(&mut self.is_restored);
-        let last_ms = self.last_ms.filter(|last_ms| !is_restored || now_ms.saturating_sub(*last_ms) >= IDLE_MS);
+        let mut last_ms = self.last_ms;
+        if is_restored && last_ms.is_some_and(|last_ms| now_ms.saturating_sub(last_ms) < IDLE_MS) {
+            // The previous actor may have had traffic after its checkpoint, so the time since then is not a pause.
+            last_ms = None;
+        }
         let elapsed_ms = last_ms.map_or(0, |last_ms| now_ms.saturating_sub(last_ms));
         let counted_ms = elapsed_ms.min(self.usual_pause_max_ms());
         if n > 0 {
@@ -278,11 +293,14 @@ impl Traffic {
         let mass = self.shape.mass(from_ms, now_ms);
         self.level.add((-elapsed_ms / self.window_ms).exp(), n, mass);
         self.note_hours(from_ms, now_ms, n, mass);
+        // Once in each hour, the shape is learned again and the older observations decay.
         if hour_of_week(last_ms) != hour_of_week(now_ms) {
             self.learn_shape();
             let keep = (-elapsed_ms.max(HOUR_MS as f64) / SHAPE_MEMORY_MS).exp();
             for day in self.days.iter_mut().flatten() {
-                day.seen.iter_mut().chain(&mut day.exposure_ms).for_each(|v| *v *= keep);
+                for sum in day.seen.iter_mut().chain(&mut day.exposure_ms) {
+                    *sum *= keep;
+                }
             }
         }
     }
@@ -296,8 +314,8 @@ impl Traffic {
         (short_ms.max(by_chance_ms).max(nightly_ms) as u64).min(HOURS as u64 * HOUR_MS)
     }
 
-    /// Leaves out the time up to this moment, in which the campaign may have counted nothing. The pauses between batches
-    /// count anyway.
+    /// Keeps the time up to this moment from counting as a pause, because the campaign may not have been counting its
+    /// traffic. This has no effect if traffic comes in batches.
     pub(crate) fn skip_until(&mut self, at_ms: u64) {
         if self.batches.is_none() && self.last_ms.is_some_and(|last_ms| at_ms > last_ms) {
             self.last_ms = Some(at_ms);
@@ -321,8 +339,8 @@ impl Traffic {
 
     /// The time that the plan has reached. A batch moves it ahead of the clock.
     pub fn reached_ms(&self, now_ms: u64) -> u64 {
-        let ahead = self.batches.zip(self.last_ms);
-        ahead.map_or(now_ms, |(batches, last_ms)| now_ms.max(last_ms.min(now_ms) + batches.ahead_ms as u64))
+        let Some((batches, last_ms)) = self.batches.zip(self.last_ms) else { return now_ms };
+        now_ms.max(last_ms.min(now_ms) + batches.ahead_ms as u64)
     }
 
     /// Opportunities expected between two moments of the plan; `None` while nothing is known of the traffic.
@@ -330,6 +348,7 @@ impl Traffic {
         let shape = self.shape();
         let level = match self.batches.zip(self.last_ms) {
             Some((batches, last_ms)) => {
+                // The level is the opportunities of the remembered cycles, divided by the mass of those cycles.
                 let began_ms = last_ms.saturating_sub(batches.current_ms as u64);
                 let mass = shape.mass(began_ms.saturating_sub(batches.past_ms as u64), began_ms);
                 batches.opportunities * batches.past_ms / batches.period_ms / mass.max(1.0)
@@ -354,6 +373,7 @@ impl Traffic {
         if self.batches.is_some_and(|batches| batches.period_ms >= OWN_HOURS_FROM_MS) { &FLAT } else { &self.shape }
     }
 
+    /// Divides `n` opportunities among the hours of a period, in proportion to the shape. `mass` is the mass of that period.
     fn note_hours(&mut self, from_ms: u64, until_ms: u64, n: f64, mass: f64) {
         let mut at_ms = from_ms;
         while at_ms < until_ms {
@@ -379,14 +399,16 @@ impl Traffic {
     fn hours(&self) -> ([f64; HOURS], [f64; HOURS]) {
         let mut seen = [0.0; HOURS];
         let mut exposure_ms = [0.0; HOURS];
-        for (at, day) in self.days.iter().enumerate().filter_map(|(at, day)| Some((24 * at, day.as_ref()?))) {
+        for (weekday, day) in self.days.iter().enumerate() {
+            let Some(day) = day else { continue };
+            let at = 24 * weekday;
             seen[at..at + 24].copy_from_slice(&day.seen);
             exposure_ms[at..at + 24].copy_from_slice(&day.exposure_ms);
         }
         (seen, exposure_ms)
     }
 
-    /// Learns the shape, and measures the level by it.
+    /// Learns the shape again. The level's mass was measured with the old shape, so it is converted to the new one.
     fn learn_shape(&mut self) {
         let shape = self.learned_shape();
         let last_ms = self.last_ms.unwrap_or(0);
@@ -399,8 +421,9 @@ impl Traffic {
         self.shape = Arc::new(shape);
     }
 
-    /// The prior, fitted to what was seen. Once a whole day was observed, each hour of the week is shrunk towards the
-    /// same hour of all days, and that towards the prior.
+    /// Fits the prior to the observed traffic. Once a whole day has been observed, each hour of the week also gets its own
+    /// estimate. That is a weighted mean of what the hour has seen and of the estimate for the same hour of all days, which in
+    /// turn is a weighted mean of its observations and the prior.
     fn learned_shape(&self) -> Shape {
         let (seen, exposure_ms) = self.hours();
         let observed_ms: f64 = exposure_ms.iter().sum();
@@ -411,9 +434,9 @@ impl Traffic {
         if observed_ms < 24.0 * HOUR_MS as f64 || as_prior <= 0.0 || all_seen <= 0.0 {
             return fitted;
         }
-        // Opportunities per millisecond of an average hour.
-        let long = all_seen / as_prior;
-        let noise_ms = PRIOR_OPPORTUNITIES / long;
+        // The long-term level, in opportunities per millisecond of an average hour.
+        let level = all_seen / as_prior;
+        let noise_ms = PRIOR_OPPORTUNITIES / level;
         let day_prior_ms = (DAY_PRIOR_HOURS * HOUR_MS as f64).max(noise_ms);
         let week_prior_ms = (WEEK_PRIOR_HOURS * HOUR_MS as f64).max(noise_ms);
         let mut weights = [0.0; HOURS];
@@ -422,21 +445,21 @@ impl Traffic {
             let mut day_seen = 0.0;
             let mut prior_seen = 0.0;
             for hour in days.clone() {
-                day_seen += seen[hour] / long;
+                day_seen += seen[hour] / level;
                 prior_seen += prior[hour] * exposure_ms[hour];
             }
             // By how much this hour of the day differs from the prior.
             let factor = (day_prior_ms + day_seen) / (day_prior_ms + prior_seen);
             for hour in days {
                 let expected = prior[hour] * factor;
-                weights[hour] = (week_prior_ms * expected + seen[hour] / long) / (week_prior_ms + exposure_ms[hour]);
+                weights[hour] = (week_prior_ms * expected + seen[hour] / level) / (week_prior_ms + exposure_ms[hour]);
             }
         }
         Shape::from_weights(&weights)
     }
 }
 
-/// What is learned, to be stored.
+/// The state of [`Traffic`] that is stored in a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Parts {
     /// Recent level.
@@ -460,6 +483,7 @@ pub struct SeenHour {
     pub exposure_ms: f32,
 }
 
+/// The memory of the level in a flight of this length.
 fn window_ms(flight_ms: u64) -> f64 {
     (flight_ms as f64 * WINDOW_SHARE_OF_FLIGHT).clamp(MIN_WINDOW_MS, MAX_WINDOW_MS)
 }

@@ -300,10 +300,12 @@ impl Reading<'_> {
         let has_window = spec.late_window_ms > 0;
         let is_often_silent = has_window && counters.ever_expired() as f64 >= OFTEN_SILENT * closed as f64;
         let open_gaps = self.watermark.gaps.iter().filter(|gap| !self.watermark.has_passed(gap));
-        let late_chance = match self.watermark.gaps.last().filter(|_| self.watermark.is_stalled()) {
-            _ if !has_window => 0.0,
-            Some(gap) => self.chance_in(gap, share),
-            None => self.chances.assumed(self.now_ms),
+        let late_chance = if !has_window {
+            0.0
+        } else if let Some(gap) = self.current_gap() {
+            self.chance_in(gap, share)
+        } else {
+            self.chances.assumed(self.now_ms)
         };
         Silence {
             late_micros: late_micros as u64,
@@ -317,8 +319,13 @@ impl Reading<'_> {
         }
     }
 
-    /// The plays of these billed tokens. The book does not tell an unfunded play from a released token, so the campaign's
-    /// unfunded plays are spread over all its billed ones.
+    /// The gap of the latest tokens, if reports are missing now.
+    fn current_gap(&self) -> Option<&Cohort> {
+        if self.watermark.is_stalled() { self.watermark.gaps.last() } else { None }
+    }
+
+    /// Estimates the plays among tokens of which `billed` were billed. The book does not distinguish an unfunded play from a
+    /// released token, so the campaign's unfunded plays are spread evenly over all its billed ones.
     fn plays(&self, billed: u64) -> f64 {
         let counters = &self.campaign.counters;
         billed as f64 * (1.0 + counters.unfunded as f64 / counters.billed.max(1) as f64)
@@ -340,20 +347,20 @@ impl Reading<'_> {
         let counters = &self.campaign.counters;
         let prior = if 2 * counters.billed_late > counters.billed { LATE_SHARE_PRIOR } else { SHARE_PRIOR };
         let blended = |prior: f64| (plays + prior * self.chances.billable_share) / (tokens + prior);
-        // A long stall lowers the shard's share too, which must then not outweigh the campaign's own.
-        let stall = self.watermark.gaps.last().filter(|_| self.watermark.is_stalled());
-        let is_long = stall.is_some_and(|gap| self.now_ms.saturating_sub(gap.from_ms) >= LONG_STALL_MS);
+        // A long outage of the reports lowers the shard's share too. That share must then not outweigh the campaign's own.
+        let is_long = self.current_gap().is_some_and(|gap| self.now_ms.saturating_sub(gap.from_ms) >= LONG_STALL_MS);
         let share = if is_long { blended(prior).max(blended(SHARE_PRIOR)) } else { blended(prior) };
         KnownShare { share: share.min(1.0), tokens }
     }
 
-    /// The chance that a silent token of a gap was played. It does not depend on which reports have come first.
+    /// The chance that a silent token of a gap was played. If 100 tokens should give 80 plays, of which 20 are reported, and
+    /// 75 tokens are silent, the chance is 60 / 75. The result does not depend on which reports have come first.
     fn chance_in(&self, gap: &Cohort, known: KnownShare) -> f64 {
         ((gap.tokens as f64 * known.share - self.plays(gap.billed)) / gap.silent as f64).clamp(0.0, 1.0)
     }
 
-    /// The late plays of these tokens, by what the shard has seen. Its usual delays do not explain a lasting gap that was
-    /// reported in part.
+    /// The late plays that these tokens will have, judging by the delays that the shard has seen. The result is 0 in a lasting
+    /// gap that was partly reported, because the usual delays do not explain such a gap.
     fn learned_plays(&self, tokens: &ClosedTokens) -> f64 {
         let gap = self.watermark.gap_at(tokens.issued_ms);
         if gap.is_some_and(|gap| gap.is_lasting() && self.watermark.is_partial(gap)) {

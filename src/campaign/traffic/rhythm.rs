@@ -17,30 +17,36 @@ use crate::{
 const CYCLES: usize = 8;
 /// A pause has at most this share of its cycle's mean rate of traffic.
 const PAUSE_RATE_SHARE: f64 = 0.25;
-/// The logarithm of the likelihood ratio from which a pause is no accident of sparse traffic.
+/// A pause must reach this log-likelihood ratio. Below it, sparse traffic could have caused the pause by chance.
 const EVIDENCE_MIN: f64 = 12.0;
-/// A batch has begun when this share of the previous one has come, and at least this many opportunities.
+/// A new batch begins only when it has this share of the opportunities that came before it in the current cycle.
 const BEGINNING_SHARE: f64 = 0.03;
+/// A new batch also needs at least this many opportunities.
 const BEGINNING_MIN: f64 = 3.0;
 /// The pause of a batch lasts at least this many times as long as the batch, which no quiet night does.
 const PAUSE_RATIO: f64 = 2.0;
-/// Repeated batches count until the traffic of all cycles has lasted so long that the pauses are only this share of it.
+/// After several batches, traffic counts as batched while the pauses last at least this share of the busy time.
 const REPEATED_PAUSE_RATIO: f64 = 0.85;
 /// Traffic that has lasted longer than this before a single pause was no batch.
 const FIRST_BATCH_MAX_MS: f64 = 12.0 * HOUR_MS as f64;
-/// A single cycle shows a rhythm only if it is this short, or if it lasts about one, two or seven days. Any other one must
-/// repeat, because it is more often an outage or the wait for a launch.
+/// A single cycle shows a rhythm if it is at most this long. A longer one must repeat or match one of the periods below,
+/// because it is more often an outage or the wait for a launch.
 const SHORT_CYCLE_MAX_MS: f64 = 12.5 * HOUR_MS as f64;
+/// A single cycle also shows a rhythm if it lasts about one, two or seven days.
 const CALENDAR_PERIODS_MS: [f64; 3] = [DAY_MS as f64, 2.0 * DAY_MS as f64, 7.0 * DAY_MS as f64];
+/// The share by which a cycle may differ from such a period.
 const CALENDAR_TOLERANCE: f64 = 0.15;
 /// A job that runs twice a week has cycles of three and four days. A launch often follows its trial after as many days, so
 /// such a cycle counts only if it ends at the time of day at which it began, and if the flight has room for three runs.
 const HALF_WEEK_PERIODS_MS: [f64; 2] = [3.0 * DAY_MS as f64, 4.0 * DAY_MS as f64];
+/// How far a cycle may differ from exactly three or four days.
 const HALF_WEEK_TOLERANCE_MS: f64 = 1.5 * HOUR_MS as f64;
+/// The shortest flight with room for three runs of such a job.
 const HALF_WEEK_FLIGHT_MIN_MS: u64 = 3 * 7 * DAY_MS / 2;
-/// Traffic beyond this multiple of the largest batch is of another kind, such as a launch after some trial requests. The
-/// first limit applies while only one batch is known.
+/// While only one batch is known, traffic stops counting as batched when it exceeds this multiple of that batch. It is
+/// then of another kind, such as a launch after some trial requests.
 const FIRST_GROWTH_MAX: f64 = 1.5;
+/// The same limit once several batches are known, as a multiple of the largest one.
 const GROWTH_MAX: f64 = 4.0;
 /// The longest pause that may be a night.
 const NIGHT_MAX_MS: f64 = 16.0 * HOUR_MS as f64;
@@ -64,8 +70,9 @@ pub struct Batches {
     pub current: f64,
     /// How far the plan was ahead of the clock at the latest opportunity.
     pub(super) ahead_ms: f64,
-    /// The length of the current cycle at that time, and of all remembered ones together.
+    /// The length of the current cycle at the latest opportunity.
     pub(super) current_ms: f64,
+    /// The total length of the remembered cycles.
     pub(super) past_ms: f64,
 }
 
@@ -78,10 +85,13 @@ impl Rhythm {
         state.rise_ms += elapsed_ms;
         state.ahead_ms = (state.ahead_ms - elapsed_ms).max(0.0);
         let rate = state.count / state.length_ms.max(1.0);
+        // A *lull* is a stretch of little traffic that may turn out to be a pause. The *rise* is the traffic after it, which
+        // may turn out to be a new batch. A rise that is no faster than the cycle's mean rate becomes part of the lull.
         if state.rise_count <= rate * state.rise_ms {
             state.lull_ms += std::mem::take(&mut state.rise_ms);
             state.lull_count += std::mem::take(&mut state.rise_count);
             if state.lull_count > PAUSE_RATE_SHARE * rate * state.lull_ms {
+                // The lull has too much traffic for a pause, so the search starts again.
                 state.lull_ms = elapsed_ms;
                 state.lull_count = 0.0;
             }
@@ -91,6 +101,7 @@ impl Rhythm {
         if state.rise_count >= BEGINNING_MIN.max(BEGINNING_SHARE * (state.count - state.rise_count)) {
             self.end_lull(pause_min_ms);
         }
+        // Each opportunity moves the plan ahead by the mean time between two of them, up to the longest cycle.
         self.0.ahead_ms = match self.batches(flight_ms) {
             Some(of) => (of.ahead_ms + count * of.period_ms / of.opportunities).min(of.longest_ms),
             None => 0.0,
@@ -107,12 +118,14 @@ impl Rhythm {
         let count = state.count - rise_count;
         let batch_ms = (state.length_ms - rise_ms - pause_ms).max(1.0);
         let rate = count / (batch_ms + pause_ms);
+        // The evidence is the log-likelihood ratio of separate rates for the batch and the pause, against one common rate.
         let evidence = |count: f64, ms: f64| if count > 0.0 { count * (count / (rate * ms)).ln() } else { 0.0 };
-        if pause_ms < pause_min_ms
-            || count < BEGINNING_MIN
-            || evidence(count - pause_count, batch_ms.max(pause_min_ms)) + evidence(pause_count, pause_ms)
-                < EVIDENCE_MIN
-        {
+        if pause_ms < pause_min_ms || count < BEGINNING_MIN {
+            return;
+        }
+        let batch_evidence = evidence(count - pause_count, batch_ms.max(pause_min_ms));
+        let pause_evidence = evidence(pause_count, pause_ms);
+        if batch_evidence + pause_evidence < EVIDENCE_MIN {
             return;
         }
         if state.cycles.len() >= CYCLES {
@@ -132,6 +145,7 @@ impl Rhythm {
         let number = cycles.len() as f64;
         let batches_ms = sum(|cycle| cycle.batch_ms);
         let pauses_ms = sum(|cycle| cycle.pause_ms);
+        // The overtime is how much longer than a mean batch the current cycle has been busy.
         let overtime_ms = (self.0.length_ms - self.0.lull_ms - batches_ms / number).max(0.0);
         let busy_ms = batches_ms + overtime_ms;
         let is_batched = match cycles.iter().filter(|cycle| is_batch(cycle)).count() {
@@ -183,10 +197,12 @@ impl Rhythm {
     }
 }
 
+/// Whether the cycle's pause is long enough, relative to its traffic, for that traffic to be a batch.
 fn is_batch(cycle: &TrafficCycle) -> bool {
     f64::from(cycle.pause_ms / cycle.batch_ms) >= PAUSE_RATIO
 }
 
+/// Whether this one cycle is enough to assume that traffic comes in batches.
 fn may_be_first_batch(cycle: &TrafficCycle, flight_ms: u64) -> bool {
     let length_ms = f64::from(cycle.batch_ms + cycle.pause_ms);
     let is_near = |period_ms: &f64| (length_ms / period_ms - 1.0).abs() <= CALENDAR_TOLERANCE;
