@@ -1,15 +1,15 @@
 //! The promotion score of one candidate: whether a campaign promotes it, and how much it boosts it.
 
-/// What the score path needs of a campaign, published by its pacer. Immutable and small: copied, never locked.
+/// The values that a campaign's pacer publishes for scoring. They are small and immutable, so readers copy them without a lock.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Weights {
     /// The multiplier: required normalised value per normalised price.
     pub mu: f64,
     /// The multiplier for bids. It is 0 until the campaign has measured its traffic, and `mu` from then on.
     pub offer_mu: f64,
-    /// Worth of one unit of value: 1 over the running mean of values.
+    /// The factor that normalises a value. It is 1 divided by the running mean of the values.
     pub value_scale: f64,
-    /// Normalised price of one micro: 1 over the running mean of prices.
+    /// The factor that normalises a price in micros. It is 1 divided by the running mean of the prices.
     pub price_scale: f64,
     /// Highest score.
     pub boost_cap: f64,
@@ -50,8 +50,8 @@ impl Throttle {
     }
 }
 
-/// By how much values are scattered. Where many candidates have the same one, a multiplier could only take all of them or
-/// none; so it takes the share that the plan needs, and of two equal campaigns neither is always ahead.
+/// The width of the random variation that is applied to values. Without it, a threshold could only accept all or none of
+/// many candidates with the same value. The variation also keeps one of two equal campaigns from always being ahead.
 pub const SCATTER: f64 = 0.1;
 
 /// Up to this multiple of the typical relevance, a value is proportional to the relevance.
@@ -68,7 +68,7 @@ pub fn bounded(multiple: f64) -> f64 {
     }
 }
 
-/// A value, scattered by a random number in [0, 1).
+/// Varies a value by a random number in [0, 1). See [`SCATTER`].
 #[inline]
 pub fn scattered(value: f64, chance: f64) -> f64 {
     value * (1.0 + SCATTER * (chance - 0.5))

@@ -1,4 +1,4 @@
-//! Makes the candidates that need more than a campaign's boost cap cheap. Most candidates of a long request are such.
+//! Saves work on candidates that need a boost above the campaign's cap, as most candidates of a long request do.
 //!
 //! They cannot win, but pacing and explanations must know how many there are. A cell counts the first ones of each minute
 //! exactly, which is all of them for a campaign with little traffic. It then counts a random sample with rising weights,

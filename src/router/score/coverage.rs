@@ -10,11 +10,11 @@ use crate::topology::{Route, ShardSet};
 /// The shards with campaigns for a request, each routed once.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ShardCoverage {
-    /// All of them.
+    /// All shards that have campaigns for the request.
     asked: ShardSet,
-    /// Scored on other nodes.
+    /// The shards that other nodes score.
     remote: ShardSet,
-    /// Not scored.
+    /// The shards that no node scores.
     missing: ShardSet,
     reasons: Vec<(ShardId, MissingReason)>,
 }

@@ -10,12 +10,12 @@ use andante_actor::cell::Cell;
 
 use crate::topology::Entry;
 
-/// The cells of so many campaigns stay in the caches of a processor.
+/// The cells of up to this many campaigns stay in the caches of a processor.
 pub(super) const CACHED_CAMPAIGNS: usize = 500;
 /// The shortest average run. With shorter ones, finding the runs would take longer than the cache saves.
 const RUN_MIN: usize = 8;
 
-/// Neighbours among the campaigns of one candidate.
+/// A *run* is a consecutive part of one candidate's list of campaigns.
 pub(super) struct Run<'a> {
     pub(super) candidate: usize,
     /// The position of the first entry in the candidate's list.

@@ -72,7 +72,7 @@ pub(super) struct Scoring<'a, L> {
 
     /// The sorted hashes of the tracks that the listener has skipped.
     pub(super) skipped: Vec<u64>,
-    /// The most winners.
+    /// The most winners that the slate may have.
     pub(super) room: usize,
     /// Whether the listener has had the cluster's `listener_cap` of promoted tracks.
     pub(super) is_listener_capped: bool,
