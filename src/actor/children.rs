@@ -25,7 +25,7 @@ use andante_campaign::{
     proto::{self, Holder},
 };
 
-/// Actors started per tick at most: the supervisor waits for each start.
+/// The most actors that are started in one tick. The limit is needed because the supervisor waits for each start.
 const STARTS_PER_TICK: usize = 200;
 /// An actor is busy, and keeps its task, while its ticks are closer together than this.
 const PARK_AFTER_MS: u64 = 2 * BUSY_INTERVAL_MAX_MS;
@@ -55,7 +55,8 @@ pub(super) struct Children {
     failures: HashMap<u64, Failures>,
     /// Failed actors are not restarted before this moment, even if there is traffic.
     restart_at: HashMap<u64, u64>,
-    /// Incarnation and revision of a quarantined campaign; any change (an operator resumes it) lifts the quarantine.
+    /// The incarnation and the revision of a quarantined campaign. Any change to the campaign, such as an operator resuming it,
+    /// lifts the quarantine.
     quarantined: HashMap<u64, (u32, u64)>,
     /// When actors are ticked without traffic.
     wakes: TimerQueue,

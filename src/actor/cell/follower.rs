@@ -163,13 +163,18 @@ impl<'a> Follower<'a> {
         !self.state().leader_lacks_tokens.load(Ordering::Relaxed)
     }
 
-    /// Whether it is worth asking the leader for a token. The latest answer of a cell that relies on the leader may
-    /// be old, and it often dates from the moment after the leader's only token was taken. Free money then decides. It also
-    /// decides for a request that cannot use this node's own allowance.
+    /// Whether it is worth asking the leader for a token. It is if the leader had tokens at its latest answer.
+    ///
+    /// Otherwise the campaign's free money decides in two cases. One is a cell that relies on the leader, whose latest answer
+    /// may be old and often dates from just after the leader's only token was taken. The other is a request that cannot use
+    /// this node's own allowance.
     pub(super) fn expects_token(self, query: &ScoreQuery, settings: &CellSettings) -> bool {
+        if self.leader_has_tokens() {
+            return true;
+        }
         let has_unusable = || !self.can_count(query, settings) && self.0.shard.gets_histories(query.monotonic_ms);
-        self.leader_has_tokens()
-            || (self.relies_on_leader() || has_unusable()) && self.0.can_get_allowance(query.moment())
+        let needs_leader = self.relies_on_leader() || has_unusable();
+        needs_leader && self.0.can_get_allowance(query.moment())
     }
 
     /// Has the next tick send the cell's request for an allowance, which would otherwise wait for the regular call.
