@@ -22,14 +22,14 @@ pub const VOTE_WAIT: Duration = Duration::from_secs(30);
 /// one-way partition leaves a group without a usable leader for ever. The time is a little longer than the lease
 /// and the longest election timeout together.
 const QUORUM_LOSS_PROBE_MS: u64 = 2_200;
-/// Timeout for sending and installing a snapshot: enough for a large shard at the lowest rate of an operation. The
-/// transport ends a transfer without progress much earlier.
+/// The timeout for sending and installing a snapshot. It is enough for a large shard at the lowest transfer rate of an
+/// operation. The transport ends a transfer that makes no progress much earlier.
 const INSTALL_SNAPSHOT_MS: u64 = 24 * 60 * 60 * 1_000;
-/// Entries kept before a snapshot, so that a follower that was down for a moment needs no snapshot.
+/// The number of log entries that are kept before a snapshot, so that a follower that was down briefly needs no snapshot.
 const ENTRIES_KEPT: u64 = 10_000;
-/// Entries in one replication message (the bytes are bounded by the log reader).
+/// The most entries in one replication message. The log reader limits their size in bytes.
 const ENTRIES_PER_MESSAGE: u64 = 512;
-/// Proposals queued for a group's core. Above the host's admission limit, so that the queue never fills.
+/// The most proposals that are queued for a group's core. This exceeds the host's admission limit, so the queue never fills.
 const API_QUEUE: u64 = 65_536;
 
 /// openraft's settings for a group. After every `snapshot_every` entries a snapshot is built and the log purged up to
@@ -44,12 +44,12 @@ pub fn config(group: GroupId, snapshot_every: u64) -> Result<Arc<Config>, Config
         election_timeout_max: LEASE.as_millis() as u64,
         enable_pre_vote: Some(true),
         quorum_loss_probe_interval: Some(QUORUM_LOSS_PROBE_MS),
-        // A restarted leader needs a new election: its state may be older than what it has acknowledged.
+        // A restarted leader must be elected again, because its state may be older than what it has acknowledged.
         enable_leader_restore: Some(false),
         install_snapshot_timeout: INSTALL_SNAPSHOT_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
         max_in_snapshot_log_to_keep: ENTRIES_KEPT.min(snapshot_every / 2),
-        // Purging costs a write: not for every entry.
+        // Each purge costs a write, so entries are purged in batches.
         purge_batch_size: (snapshot_every / 4).max(1),
         replication_lag_threshold: snapshot_every.saturating_mul(2),
         max_payload_entries: ENTRIES_PER_MESSAGE,
