@@ -19,8 +19,8 @@
 //!
 //! An [opt-in](crate::opt_in) has no plan and no threshold. Its pacer only sets the floor factor and sizes allowances.
 //!
-//! The probability of becoming billable is one per campaign, so it cancels in the normalised price; it counts in `rho`
-//! and in the size of allowances.
+//! A campaign has one billable share for all its opportunities, so that share cancels out of the normalised price. It
+//! affects `rho` and the size of allowances.
 
 use std::sync::Arc;
 
@@ -215,9 +215,9 @@ impl Means {
 /// Decayed counts of accepted opportunities.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Contests {
-    /// Those that have won.
+    /// The opportunities that have won.
     won: f64,
-    /// These, and those lost to rivals and guardrails.
+    /// The opportunities that have won, plus those lost to rivals and guardrails.
     accepted: f64,
 }
 
@@ -233,7 +233,7 @@ impl Contests {
     }
 }
 
-/// Paces one campaign. Pure: the caller says what happened and what time it is.
+/// Paces one campaign. It reads no clock and does no IO, so the caller says what happened and what time it is.
 #[derive(Clone, Debug)]
 pub struct Pacer {
     settings: Settings,

@@ -5,7 +5,7 @@
 
 /// Traffic above this multiple of the expected one counts as excess.
 const USUAL_MAX: f64 = 3.0;
-/// So many opportunities of excess are a surge. Steady random traffic reaches this less than once in a million times.
+/// This many excess opportunities count as a surge. Steady random traffic reaches this less than once in a million times.
 const EXCESS_MAX: f64 = 10.0;
 
 /// A cumulative sum (CUSUM) of the excess opportunities. Once it has found a surge, it stays at that finding, because
