@@ -100,6 +100,7 @@ impl Actor for CampaignActor {
         }
     }
 
+    /// Handles one message. Only an actor that still holds its cell makes steps and installs allowances.
     async fn handle(
         &self,
         myself: ActorRef<Self::Msg>,
@@ -111,7 +112,7 @@ impl Actor for CampaignActor {
             CampaignMessage::Park => myself.stop(None),
             // `resume_unwind` skips the panic hook, whose message would only mislead here.
             CampaignMessage::Panic => std::panic::resume_unwind(Box::new("a panic was requested")),
-            // Another holder has the cell now.
+            // Ignore the remaining messages if this actor's holder has ended or was replaced.
             _ if !state.cell().tokens().is_held_by(state.guard.epoch) => {}
             CampaignMessage::Tick => state.step(),
             CampaignMessage::EntryDone => state.entry_done(),
@@ -127,6 +128,8 @@ impl Drop for ActorState {
 }
 
 impl ActorState {
+    /// Creates the campaign's controller from the book, starts its holder in the cell, and makes the first step. It fails if
+    /// the campaign was removed.
     fn start(args: CampaignArgs) -> Result<Box<Self>, ActorProcessingErr> {
         let CampaignArgs { shard, cell, holder, inherited_allowance, clock, settings, metrics, supervisor } = args;
         let controller = {
@@ -191,7 +194,8 @@ impl ActorState {
         self.message_handled();
     }
 
-    /// Ends the holder. The supervisor collects the unissued tokens when the actor has ended.
+    /// Ends the holder, and sends the supervisor the last request with the final checkpoint. The supervisor collects the
+    /// shrinks for the unissued tokens when the actor has ended.
     pub(super) fn retire(&mut self) {
         self.guard.end_state = Some(HolderState::Dormant);
         let checkpoint = self.executor.retire(self.clock.now_ms());
@@ -205,11 +209,14 @@ impl ActorState {
         }
     }
 
+    /// Replaces this campaign's part in the shard's total of *stranded* money, which is reserved but not expected to be
+    /// billed.
     fn set_stranded(&mut self, micros: u64) {
         let before = std::mem::replace(&mut self.stranded_micros, micros);
         self.shard.stranded.change(before, micros);
     }
 
+    /// Sends a request to the supervisor, marked with the epoch of this actor's holder.
     fn send(&self, request: ActorRequest) {
         let request = Box::new(ActorRequest { epoch: self.guard.epoch, ..request });
         // An error means that the supervisor has ended, and its actors end with it.

@@ -1,4 +1,7 @@
 //! The actors of a shard's campaigns: starts, ticks, parks, restarts and quarantines them.
+//!
+//! A *parked* actor has no task, and the supervisor keeps its state until its next message. A *retiring* actor has been told
+//! to end. An *interim holder* issues a cell's tokens after a change of leader, until the campaign's actor has started.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -115,7 +118,8 @@ impl Children {
         !self.pending_requests.is_empty()
     }
 
-    /// When the next tick is due even without traffic.
+    /// The UTC time at which the next tick is due even without traffic. It is 0, which means at once, while an actor waits
+    /// to be started, stepped or parked.
     pub(super) fn due_ms(&self) -> u64 {
         if self.has_waiting() || !self.parkings.is_empty() {
             return 0;
@@ -123,13 +127,15 @@ impl Children {
         self.wakes.first_ms().min(self.args.shard.upcoming.due_ms())
     }
 
+    /// Whether a campaign waits for its actor to be started or stepped.
     fn has_waiting(&self) -> bool {
-        !(self.interim_holders.is_empty() && self.backlog.is_empty() && self.steps.is_empty())
+        !self.interim_holders.is_empty() || !self.backlog.is_empty() || !self.steps.is_empty()
     }
 
-    /// Ticks the actors of the campaigns that are due, as far as the quota allows. With `starting`, it also starts the
-    /// actors that are missing.
-    pub(super) async fn tick(&mut self, myself: &ActorRef<ShardMessage>, now_ms: u64, starting: bool) {
+    /// Steps the actors of the campaigns that are due by traffic or by a timer, and parks those that are no longer busy.
+    /// With `may_start_actors`, it also starts the missing actors. The [`Quota`] limits this work, and the rest waits for
+    /// later ticks.
+    pub(super) async fn tick(&mut self, myself: &ActorRef<ShardMessage>, now_ms: u64, may_start_actors: bool) {
         let monotonic_ms = self.args.clock.monotonic_ms();
         let quota = self.quota.begin();
         let mut due = self.due_by_traffic(now_ms, monotonic_ms);
@@ -145,10 +151,11 @@ impl Children {
             let Some(key) = self.steps.pop(u64::MAX) else { break };
             self.step(key, monotonic_ms);
         }
-        if starting {
+        if may_start_actors {
             self.backlog.extend(self.args.shard.upcoming.take(now_ms));
             self.start_some(myself, due, now_ms, quota.min(STARTS_PER_TICK)).await;
         }
+        // Let the quota measure how long the ticked actors take to answer.
         if self.has_pending_requests() {
             self.quota.given(monotonic_ms, self.has_waiting());
         }
@@ -157,7 +164,8 @@ impl Children {
         }
     }
 
-    /// Ticks an actor, unless it ends or hangs.
+    /// Sends an actor its tick, unless the actor is retiring or hangs. Two ticks within [`PARK_AFTER_MS`] make the actor
+    /// busy, so that it is not parked between its steps.
     fn step(&mut self, key: u64, monotonic_ms: u64) {
         let Some(child) = self.children.get_mut(&key) else { return };
         if child.retiring || !child.cell.inbox().admit_message(monotonic_ms) {
@@ -172,7 +180,9 @@ impl Children {
         self.pending_requests.insert(key);
     }
 
-    /// Starts up to `left` actors. The campaigns that are `due` come first, then the backlog, and then the interim holders.
+    /// Starts up to `left` actors. The campaigns that are `due` come first, then the backlog, and then those with interim
+    /// holders. A due campaign beyond that limit joins the backlog, and one whose actor has failed waits for its restart
+    /// time.
     async fn start_some(&mut self, myself: &ActorRef<ShardMessage>, due: BTreeSet<u64>, now_ms: u64, mut left: usize) {
         let mut due = due.into_iter();
         loop {
@@ -209,6 +219,7 @@ impl Children {
         self.interim_holders.postpone(postponed);
     }
 
+    /// Sends a message to a campaign's actor. If the actor was parked, this starts a new task for it.
     fn send(&mut self, key: u64, message: CampaignMessage) {
         let Some(child) = self.children.get_mut(&key) else { return };
         if let Some(task) = child.send(message) {
@@ -216,16 +227,20 @@ impl Children {
         }
     }
 
+    /// Records which campaign a new task belongs to, so that [`Self::stopped`] can find the campaign again.
     fn task_started(&mut self, key: u64, task: ActorId) {
         self.keys.insert(task, key);
         self.args.metrics.actor_tasks.inc();
     }
 
-    /// Parks an actor that has no request in flight.
+    /// Parks a campaign's actor, unless it is busy or retiring. The actor must have no request in flight.
     pub(super) fn park(&mut self, key: u64) {
-        self.children.get_mut(&key).into_iter().for_each(Child::park);
+        if let Some(child) = self.children.get_mut(&key) {
+            child.park();
+        }
     }
 
+    /// Parks a busy actor if it has had no tick for [`PARK_AFTER_MS`]. Otherwise it schedules this check again.
     fn park_if_idle(&mut self, key: u64, monotonic_ms: u64) {
         let Some(child) = self.children.get_mut(&key) else { return };
         let idle_ms = child.ticked_ms + PARK_AFTER_MS;
@@ -237,17 +252,19 @@ impl Children {
         }
     }
 
-    /// The campaigns whose traffic makes a step due.
+    /// Returns the campaigns whose cells have asked for a tick, and that need a step or a new actor now.
     fn due_by_traffic(&self, now_ms: u64, monotonic_ms: u64) -> BTreeSet<u64> {
         let mut due = BTreeSet::new();
         for (key, reason) in self.args.shard.local.take_woken(monotonic_ms) {
             let Some(cell) = self.args.shard.cell(key) else { continue };
-            match self.children.get(&key).filter(|child| !child.retiring) {
-                Some(_) if !cell.schedule().poll(reason, Moment { now_ms, monotonic_ms }) => continue,
-                Some(_) => {}
-                None => cell.schedule().sleep(),
+            let has_actor = self.children.get(&key).is_some_and(|child| !child.retiring);
+            if !has_actor {
+                // The campaign needs a new actor. Reset the cell's wake-up, so that its next traffic wakes it again.
+                cell.schedule().sleep();
+                due.insert(key);
+            } else if cell.schedule().poll(reason, Moment { now_ms, monotonic_ms }) {
+                due.insert(key);
             }
-            due.insert(key);
         }
         due
     }
@@ -262,14 +279,15 @@ impl Children {
             self.forget(key);
             return false;
         };
-        if let Some(at) = self.quarantined.get(&key) {
-            if *at == self.version(key) {
+        // A quarantine lasts until the campaign is changed.
+        if let Some(quarantined_version) = self.quarantined.get(&key) {
+            if *quarantined_version == self.version(key) {
                 return false;
             }
             self.forget(key);
             tracing::info!(shard = %shard.id, campaign = %cell.view().settings.name, "quarantine lifted: the campaign was changed");
         }
-        // The interim holder may belong to an earlier campaign of the same name, which had another cell.
+        // Inherit the interim holder only if it holds this cell. It may belong to an earlier campaign of the same name.
         let interim = interim.filter(|interim| interim.is_of(&cell));
         let epoch = interim.as_ref().map_or_else(|| shard.next_epoch(), InterimHolder::epoch);
         let args = CampaignArgs {
@@ -328,9 +346,11 @@ impl Children {
         }
     }
 
-    /// Stops an actor after its last request. A parked one ends at once.
+    /// Stops an actor after its last request. A parked actor has no task, so it ends at once and its end is returned. The
+    /// end of any other actor is reported later, through [`Self::stopped`].
     pub(super) fn stop(&mut self, key: u64) -> Option<Ended> {
-        if self.children.get(&key)?.stop() { None } else { self.ended(key, None) }
+        let had_task = self.children.get(&key)?.stop();
+        if had_task { None } else { self.ended(key, None) }
     }
 
     /// Asks an actor to end.
@@ -389,7 +409,7 @@ impl Children {
         }
     }
 
-    /// Sets a timer for the expiry of each of these grants. The actor then returns the unissued tokens even if no more
+    /// Sets a timer for the expiry of each of these grants. The actor then gives back the unissued tokens even if no more
     /// traffic comes.
     pub(super) fn wake_at_ends(&mut self, grants: &[proto::Grant]) {
         let node = self.node();
@@ -402,14 +422,14 @@ impl Children {
         }
     }
 
-    /// Makes an actor panic; returns its holder, if it was running.
+    /// Makes a campaign's actor panic, for `andante demo` and for tests. Returns its holder, or `None` if there is no actor.
     pub(super) fn crash(&mut self, key: u64) -> Option<Holder> {
         self.send(key, CampaignMessage::Panic);
         Some(Holder { cell_epoch: self.children.get(&key)?.epoch, ..self.node() })
     }
 
-    /// Drops all timers and restarts all holders, because an operator has set the shard's time. Returns the shrinks of
-    /// the cells that have no actor.
+    /// Ends all actors and interim holders, so that new ones start, and drops their wake-up times and failures. It is called
+    /// when an operator has set the shard's time. Returns the shrinks of the interim holders.
     pub(super) fn restart_all(&mut self) -> Vec<proto::Shrink> {
         self.wakes = TimerQueue::default();
         self.restart_at.clear();
@@ -418,7 +438,8 @@ impl Children {
         self.interim_holders.give_up()
     }
 
-    /// Handles a task that has stopped with this `state`. Returns `None` if its actor is only parked, or is unknown.
+    /// Handles a task that has stopped with this `state`. If its actor was being parked, the state is kept and the result is
+    /// `None`, as it is for an unknown task. Otherwise the actor has ended.
     pub(super) fn stopped(
         &mut self,
         task: &ActorCell,
@@ -429,11 +450,16 @@ impl Children {
         self.args.metrics.actor_tasks.dec();
         let child = self.children.get_mut(&key)?;
         let Some(waiting) = state.and_then(|state| child.parked(state)) else { return self.ended(key, reason) };
-        waiting.into_iter().for_each(|message| self.send(key, message));
+        // Deliver the messages that have arrived while the task was stopping, and park the actor again behind them.
+        for message in waiting {
+            self.send(key, message);
+        }
         self.park(key);
         None
     }
 
+    /// Removes an actor that has ended, seals its allowance, and returns the shrinks for its unissued tokens. If the actor
+    /// had not been told to end, this counts as a failure with this `reason`.
     fn ended(&mut self, key: u64, reason: Option<String>) -> Option<Ended> {
         let child = self.children.remove(&key)?;
         self.request_received(key);
@@ -441,7 +467,7 @@ impl Children {
         self.steps.remove(key);
         self.args.metrics.actors_alive.dec();
         let Some(cell) = self.args.shard.cell(key) else { return Some(Ended { key, shrinks: Vec::new() }) };
-        // The actor's own guard may not have run yet.
+        // End the holder here too, because the actor's own guard may not have run yet.
         cell.tokens().end(child.epoch, if child.retiring { HolderState::Dormant } else { HolderState::Failed });
         let mut shrinks = cell.tokens().take_shrinks();
         shrinks.extend(self.never_installed(key, child.epoch));
@@ -474,6 +500,8 @@ impl Children {
         shrinks
     }
 
+    /// Records a failure of a campaign's actor, and schedules its restart. After too many failures, it quarantines the
+    /// campaign instead.
     fn failed(&mut self, key: u64) {
         let Some(cell) = self.args.shard.cell(key) else { return self.forget(key) };
         let version = self.version(key);

@@ -11,7 +11,7 @@ use andante_machine::mutant;
 
 use crate::cell::{Block, Cell, HolderState};
 
-/// The time of a step of this campaign.
+/// Collects the times that a campaign's step needs: the node's clock, the shard's time and the campaign's current day.
 pub(super) fn step_time(book: &Book, campaign: &CampaignState, now_ms: u64) -> StepTime {
     StepTime {
         now_ms,
@@ -30,13 +30,14 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Makes the controller's holder the holder of the cell. After a takeover it is the holder already, and continues
-    /// the `inherited_allowance`.
+    /// Creates the executor, and starts a new holder in the cell under the controller's epoch. With an
+    /// `inherited_allowance`, a takeover has already started that holder, and the cell keeps issuing tokens from the
+    /// allowance with this number.
     pub fn start(cell: Arc<Cell>, controller: Controller, inherited_allowance: Option<u32>) -> Self {
         if inherited_allowance.is_none() {
             cell.tokens().begin(controller.holder().cell_epoch);
         }
-        // The cell has the inherited allowance and its sequence counter, so it must not be installed again.
+        // Treat the inherited allowance as installed, because the cell already has it and its sequence counter.
         let newest_installed = match inherited_allowance {
             Some(number) if !mutant!(ResumeOldSequence) => number,
             _ => 0,
@@ -86,7 +87,8 @@ impl Executor {
         decision
     }
 
-    /// Call this when the entry with the latest grants was applied or has failed. It installs what was granted.
+    /// Tells the controller that the log entry with its latest grants was applied or has failed, and installs what was
+    /// granted.
     pub fn entry_done(&mut self, campaign: Option<&CampaignState>) {
         self.controller.entry_done();
         if let Some(campaign) = campaign {
@@ -124,7 +126,7 @@ impl Executor {
     }
 
     /// Installs the allowances that were applied for this holder. After a lost reply there may be several. The cell
-    /// then keeps the newest one and returns the others.
+    /// then keeps the newest one and gives back the others.
     fn install_granted(&mut self, campaign: &CampaignState) {
         let holder = self.holder();
         for (number, allowance) in campaign.open.range(self.newest_installed + 1..) {

@@ -73,10 +73,11 @@ impl Actor for ShardSupervisor {
     type State = ShardState;
     type Arguments = ShardArgs;
 
+    /// Creates the supervisor's state as a follower, and subscribes to the shard's changes of leadership.
     async fn pre_start(&self, myself: ActorRef<Self::Msg>, args: ShardArgs) -> Result<ShardState, ActorProcessingErr> {
         args.shard.set_next_due(0);
         let mut proposer = TickProposer::new(&args);
-        // Return the unissued tokens that an earlier supervisor left in the cells.
+        // Give back the unissued tokens that an earlier supervisor left in the cells.
         for cell in args.shard.cells() {
             proposer.add_shrinks(cell.tokens().take_shrinks());
         }
@@ -93,6 +94,7 @@ impl Actor for ShardSupervisor {
         })
     }
 
+    /// Passes a message to its handler, and then publishes when the next tick is due, which the message may have changed.
     async fn handle(
         &self,
         myself: ActorRef<Self::Msg>,
@@ -114,6 +116,7 @@ impl Actor for ShardSupervisor {
         Ok(())
     }
 
+    /// Handles the end of an actor's task. Unless the actor was only parked, its unissued tokens are given back.
     async fn handle_supervisor_evt(
         &self,
         myself: ActorRef<Self::Msg>,
@@ -139,18 +142,22 @@ impl Actor for ShardSupervisor {
 }
 
 impl ShardState {
+    /// Does the shard's periodic work. It steps and starts the actors that are due, and proposes a closing and the pending
+    /// requests.
     async fn tick(&mut self, myself: &ActorRef<ShardMessage>) {
         let now_ms = self.args.clock.now_ms();
         self.args.metrics.ticks.inc();
+        // Tell the cells that the supervisor still works, and count it if they had suspended themselves while waiting.
         if self.args.shard.local.supervisor_ticked(self.args.clock.monotonic_ms()) {
             self.args.metrics.cells_suspended.inc();
         }
+        // Restart all holders if an operator has set the shard's time, because that has sealed their allowances.
         if self.args.shard.take_time_set() {
             let shrinks = self.children.restart_all();
             self.proposer.add_shrinks(shrinks);
         }
-        let starting = !self.draining && self.args.shard.role().hosts_actors();
-        self.children.tick(myself, now_ms, starting).await;
+        let may_start_actors = !self.draining && self.args.shard.role().hosts_actors();
+        self.children.tick(myself, now_ms, may_start_actors).await;
         self.args.shard.update_stale_weights();
         self.proposer.maybe_close(myself, now_ms);
         self.maybe_propose(myself);
@@ -169,6 +176,8 @@ impl ShardState {
         }
     }
 
+    /// Queues the checkpoint and the grants of an actor's request. It also stops the actor after its last request, retires
+    /// it if it is idle, and otherwise sets the time of its next step.
     fn serve_running_actor(&mut self, key: u64, request: ActorRequest) {
         if let Some(checkpoint) = request.checkpoint {
             self.proposer.add_checkpoint(key, checkpoint);
@@ -187,7 +196,7 @@ impl ShardState {
             self.children.retire(key);
             return;
         }
-        // An actor with grants keeps its task, because it gets the entry's result soon.
+        // Park the actor, which stops its task until its next message. An actor with grants soon gets one, so it stays.
         if request.grants.is_empty() {
             self.children.park(key);
         }
@@ -197,12 +206,14 @@ impl ShardState {
         }
     }
 
+    /// Drops the pending grants of an actor that has ended, and queues the shrinks that give back its unissued tokens.
     fn ended(&mut self, Ended { key, shrinks }: Ended) {
         self.proposer.drop_grant(key);
         self.proposer.add_shrinks(shrinks);
     }
 
-    /// Lets the holders install what an entry has granted, and returns the allowances that no holder will use.
+    /// Handles the result of a tick's log entry. The actors and the interim holders of a [`takeover`] install their new
+    /// allowances. For the allowances that no holder will use, it queues shrinks that give back the money.
     fn entry_done(&mut self, myself: &ActorRef<ShardMessage>, result: EntryResult) {
         let EntryResult { session, outcome, grants, interim_grants, shrinks } = result;
         let mut keys: Vec<u64> = grants.iter().map(|grant| grant.campaign).collect();
@@ -218,7 +229,7 @@ impl ShardState {
             self.children.interim_holders.not_granted(&interim_grants);
             interim_grants
         };
-        // An unused grant may have reserved money, unless its entry was certainly not applied.
+        // Give back the unused grants. They may have reserved money, unless their entry was certainly not applied.
         if matches!(outcome, EntryOutcome::Applied | EntryOutcome::Unknown) {
             self.proposer.add_shrinks(takeover::give_back(unused));
             let node = self.children.node();
@@ -294,18 +305,21 @@ impl ShardState {
         shard.set_role(Role::Leading, self.args.clock.monotonic_ms());
     }
 
+    /// Proposes the pending requests if possible, and answers the caller of a drain if nothing is left to do.
     fn maybe_propose(&mut self, myself: &ActorRef<ShardMessage>) {
         self.proposer.maybe_propose(myself);
         self.maybe_drained();
     }
 
+    /// Prepares the shard for the node's stop. It ends all actors and holders, and gives back their unissued tokens. `reply`
+    /// is answered once the actors have ended and the shrinks are applied, or were given up after [`DRAIN_TIMEOUT`].
     fn drain(&mut self, myself: &ActorRef<ShardMessage>, reply: RpcReplyPort<()>) {
         self.draining = true;
         self.drained = Some(reply);
         myself.send_after(DRAIN_TIMEOUT, || ShardMessage::GiveUp);
         let shrinks = self.children.interim_holders.give_up();
         self.proposer.add_shrinks(shrinks);
-        // This includes the allowances that the cells hold as followers.
+        // End the holder of every cell, so that the allowances which cells hold as followers are given back too.
         for cell in self.args.shard.cells() {
             cell.tokens().end_current(HolderState::Dormant);
             self.proposer.add_shrinks(cell.tokens().take_shrinks());
@@ -314,11 +328,13 @@ impl ShardState {
         self.maybe_propose(myself);
     }
 
+    /// Stops waiting for a leader to apply the shrinks, because the drain has timed out.
     fn give_up(&mut self) {
         self.proposer.give_up();
         self.maybe_drained();
     }
 
+    /// Answers the caller of [`Self::drain`] once all actors have ended and nothing is left to propose.
     fn maybe_drained(&mut self) {
         if self.children.is_empty()
             && self.proposer.is_settled()

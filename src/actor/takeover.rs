@@ -117,7 +117,8 @@ impl InterimHolders {
         }
     }
 
-    /// The campaign whose actor is to be started next.
+    /// Takes from the queue the campaign whose actor is to be started next. It skips those that have no interim holder any
+    /// more.
     pub(super) fn next(&mut self) -> Option<u64> {
         while let Some(key) = self.queue.pop_front() {
             if self.holders.contains_key(&key) {
@@ -177,11 +178,12 @@ fn allowance_of<'a>(book: &'a Book, grant: &proto::Grant) -> Option<&'a Allowanc
     Some(allowance)
 }
 
+/// The epoch of the holder that a grant is for.
 fn epoch(grant: &proto::Grant) -> u64 {
     grant.holder.map_or(0, |holder| holder.cell_epoch)
 }
 
-/// The shrinks that return whole allowances, of which no token was or will be issued.
+/// Builds the shrinks that give back the whole allowances of these grants. None of their tokens may ever be issued.
 pub(super) fn give_back(grants: Vec<proto::Grant>) -> Vec<proto::Shrink> {
     let shrink = |grant: proto::Grant| proto::Shrink {
         campaign: grant.campaign,

@@ -42,8 +42,11 @@ const SHRINKS_PER_ENTRY: usize = 16_384;
 /// A checkpoint has about 1.5 KB.
 const CHECKPOINTS_PER_ENTRY: usize = 1_024;
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How much later than its due time an allowance is closed. This is the longest time that a node holds a patient report, so
+/// a report that arrives just before its token expires still bills.
+const CLOSING_DELAY_MS: u64 = WAIT_MAX_MS;
 
-/// How often a follower sends an entry of shrinks to the leader. After that, the closing returns their money.
+/// How often a follower sends an entry of shrinks to the leader. After that, the closing frees their money.
 const FORWARD_TRIES: u32 = 3;
 /// The pause after an entry that was not applied.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -94,7 +97,7 @@ pub(super) struct TickProposer {
     metrics: Arc<Metrics>,
     role: Role,
     session: u64,
-    /// The node is stopping and no longer tries to return tokens.
+    /// The node is stopping and no longer tries to give back tokens.
     given_up: bool,
     /// The grants that actors have requested, by campaign. Those of one campaign have consecutive numbers.
     grants: BTreeMap<u64, Vec<proto::Grant>>,
@@ -186,7 +189,7 @@ impl TickProposer {
         self.in_flight.take().unwrap_or_default()
     }
 
-    /// Drops the pending shrinks, because the node is stopping and no leader took them in time. Closings return the
+    /// Drops the pending shrinks, because the node is stopping and no leader took them in time. Closings free the
     /// money later.
     pub(super) fn give_up(&mut self) {
         self.given_up = true;
@@ -198,6 +201,7 @@ impl TickProposer {
         self.interim_grants.extend(grants.into_iter().map(|grant| (grant.campaign, grant)));
     }
 
+    /// Queues the grants that a campaign's actor has requested, in place of any that still wait. A follower drops them.
     pub(super) fn add_grants(&mut self, key: u64, grants: Vec<proto::Grant>) {
         if self.role.hosts_actors() && !grants.is_empty() {
             self.grants.insert(key, grants);
@@ -209,6 +213,7 @@ impl TickProposer {
         self.grants.remove(&key);
     }
 
+    /// Queues shrinks for the next entry, at most one for each allowance. After [`Self::give_up`], they are dropped.
     pub(super) fn add_shrinks(&mut self, shrinks: Vec<proto::Shrink>) {
         if self.given_up {
             return;
@@ -218,6 +223,8 @@ impl TickProposer {
         }
     }
 
+    /// Queues a campaign's checkpoint, in place of one that still waits. It is dropped on a follower and after
+    /// [`Self::give_up`].
     pub(super) fn add_checkpoint(&mut self, key: u64, checkpoint: proto::Checkpoint) {
         if self.role.hosts_actors() && !self.given_up {
             self.checkpoints.insert(key, checkpoint);
@@ -319,64 +326,79 @@ impl TickProposer {
         outcome: EntryOutcome,
         shrinks: Vec<proto::Shrink>,
     ) -> bool {
-        let current = session == self.session;
+        let is_of_this_session = session == self.session;
         self.unanswered -= 1;
-        if current {
+        if is_of_this_session {
             self.in_flight = None;
         }
         if outcome == EntryOutcome::Applied {
-            if current {
+            if is_of_this_session {
                 self.forget_failures();
             }
-            return current;
+            return is_of_this_session;
         }
         self.add_shrinks(shrinks);
         if outcome == EntryOutcome::Stopping {
             self.give_up();
-        } else if current {
+        } else if is_of_this_session {
             let pause = RETRY.after(self.failures);
             self.failures = self.failures.saturating_add(1);
             self.retry_at_ms = self.clock.monotonic_ms() + pause.as_millis() as u64;
             if self.role == Role::Following && self.failures >= FORWARD_TRIES {
                 self.shrinks.clear();
             }
-            // A follower gets no ticks, and neither does a node that is stopping.
+            // Set a timer for the retry, because a follower or a stopping node gets no tick that would cause one.
             supervisor.send_after(pause, || ShardMessage::Retry);
         }
-        current
+        is_of_this_session
     }
 
-    /// Proposes a closing if one is due. The command carries the settings, so that all replicas close by the same ones.
-    ///
-    /// The leader closes each allowance later by the longest time that a node holds a patient report. A report that
-    /// arrives just before its token expires therefore still bills.
+    /// Proposes a closing if one is due and this node may propose it.
     pub(super) fn maybe_close(&mut self, supervisor: &ActorRef<ShardMessage>, now_ms: u64) {
+        // Postpone purges by the part of the node's time that is not verified, so that a wrong clock deletes no data.
         let purge_after_ms = self.settings.purge_after_ms.saturating_add(self.clock.unverified_ms());
-        // A change of the settings sets this flag afterwards. Taking the flag first therefore never misses a change.
+        // Take the flag before reading the settings. A change of the settings sets it afterwards, so none is missed.
         let is_due_outdated = self.shard.take_due_dirty();
         let ClusterSettings { skew_margin_ms, close_grace_ms, retry_window_ms, .. } = self.cluster_settings.get();
         if is_due_outdated {
-            let book = self.shard.book();
-            let mut due_ms =
-                book.next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms).unwrap_or(u64::MAX);
-            // Replicas compare their digests once in each period of shard time, and only a closing advances that time. A
-            // shard with reserved money therefore gets a closing in every period.
-            if book.totals().open_micros > 0 {
-                due_ms = due_ms.min(self.shard.digests.next_period_ms(book.shard_time_ms()));
-            }
-            self.close_due_ms = due_ms.saturating_add(WAIT_MAX_MS);
+            let due_ms = self.next_closing_ms(skew_margin_ms, retry_window_ms, purge_after_ms);
+            self.close_due_ms = due_ms.saturating_add(CLOSING_DELAY_MS);
         }
+        if self.may_close(now_ms, skew_margin_ms, close_grace_ms) && now_ms >= self.close_due_ms {
+            // Date the closing back by the delay, so that it closes only what has been due for that long.
+            let now_ms = now_ms.saturating_sub(CLOSING_DELAY_MS);
+            let close = proto::CloseExpired { now_ms, skew_margin_ms, retry_window_ms, purge_after_ms };
+            self.propose_close(supervisor, close);
+        }
+    }
+
+    /// The shard time at which the book next needs a closing under these settings, or `u64::MAX` if it needs none.
+    fn next_closing_ms(&self, skew_margin_ms: u64, retry_window_ms: u64, purge_after_ms: u64) -> u64 {
+        let book = self.shard.book();
+        let mut due_ms =
+            book.next_maintenance_due_ms(skew_margin_ms, retry_window_ms, purge_after_ms).unwrap_or(u64::MAX);
+        // Give a shard with reserved money a closing in every period of shard time. Replicas compare their digests once in
+        // each period, and only a closing advances that time.
+        if book.totals().open_micros > 0 {
+            due_ms = due_ms.min(self.shard.digests.next_period_ms(book.shard_time_ms()));
+        }
+        due_ms
+    }
+
+    /// Whether this node may propose a closing now. It must have led for the grace period, trust its clock and its settings,
+    /// and have no other closing in flight.
+    fn may_close(&self, now_ms: u64, skew_margin_ms: u64, close_grace_ms: u64) -> bool {
         let leads_for_ms = self.clock.monotonic_ms().saturating_sub(self.leads_since_ms);
         let is_in_grace = leads_for_ms < close_grace_ms && !mutant!(GraceSkipped);
         // A wrong clock or an outdated margin could close an allowance whose tokens have not expired yet.
         let is_safe = self.clock_trusted(now_ms, skew_margin_ms) && self.cluster_settings.confirmed();
-        if self.role != Role::Leading || is_in_grace || !is_safe || self.closing_in_flight || now_ms < self.close_due_ms
-        {
-            return;
-        }
+        self.role == Role::Leading && !is_in_grace && is_safe && !self.closing_in_flight
+    }
+
+    /// Proposes a closing in a task of its own, which tells the supervisor when it is done. The command carries the
+    /// settings, so that all replicas close by the same ones.
+    fn propose_close(&mut self, supervisor: &ActorRef<ShardMessage>, close: proto::CloseExpired) {
         self.closing_in_flight = true;
-        let now_ms = now_ms.saturating_sub(WAIT_MAX_MS);
-        let close = proto::CloseExpired { now_ms, skew_margin_ms, retry_window_ms, purge_after_ms };
         let command = proto::Command { kind: Some(proto::command::Kind::CloseExpired(close)) }.encode_to_vec();
         let host = self.host.clone();
         let shard = self.shard.id;
@@ -404,7 +426,8 @@ impl TickProposer {
         }
     }
 
-    /// Whether the node's clock is trusted and shard time is not ahead of it. It also records in the shard whether it is ahead.
+    /// Whether the node's clock is trusted, and the shard's time is not ahead of it by more than the skew margin. As a side
+    /// effect, it records in the shard whether the shard's time is that far ahead.
     fn clock_trusted(&self, now_ms: u64, skew_margin_ms: u64) -> bool {
         let ahead = self.shard.book().shard_time_ms() > now_ms + skew_margin_ms;
         self.shard.set_time_ahead(ahead);

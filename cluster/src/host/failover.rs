@@ -32,8 +32,8 @@ pub(super) fn leader_lost(shared: &Arc<Shared>, node: NodeId) {
     }
 }
 
-/// The number of voters that stand for election before this node. Returns `None` if `lost` does not lead the group, or if
-/// this node is no voter.
+/// Returns this node's place in the order in which the group's voters stand for election, starting at 0. Returns `None` if
+/// the node `lost` does not lead the group, or if this node is not a voter.
 fn rank(group: &Group, me: NodeId, lost: NodeId) -> Option<u32> {
     let metrics = group.raft.server_metrics();
     let metrics = metrics.borrow_watched();
@@ -58,7 +58,8 @@ async fn stand_for_election(group: Weak<Group>, lost: NodeId, after: Duration) {
         if voted_for != lost || !group.may_vote() {
             return;
         }
-        // No election begins while the lease lasts, because the leader is then alive. The call fails only in a stopped group.
+        // Ask openraft for an election. It begins none while the leader's lease lasts, because the leader is then alive. The
+        // call fails only in a stopped group.
         let with_pre_vote = true;
         if group.raft.trigger().elect(with_pre_vote).await.is_err() {
             return;

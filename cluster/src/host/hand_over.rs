@@ -63,7 +63,8 @@ pub(super) fn leads(group: &Group) -> bool {
     group.raft.server_metrics().borrow_watched().state == ServerState::Leader
 }
 
-/// The voters that can take over a group now, with the best one first.
+/// Returns the voters that can take over a group now, with the best one first. Such a voter is on another node that is not
+/// leaving or away, has answered within the lease, and lacks at most [`MAX_LAG`] log entries.
 pub(super) fn successors(shared: &Shared, group: &Group) -> Vec<NodeId> {
     let metrics = group.raft.metrics().borrow_watched().clone();
     let last_replies = metrics.heartbeat.unwrap_or_default();
@@ -100,7 +101,8 @@ struct Successor {
     is_slow: bool,
 }
 
-/// Orders the possible successors. Unfit nodes come last, and before them those that are behind and have slow disks.
+/// Orders the possible successors, with the best one first. Nodes that are unfit to lead come last. Among nodes of equal
+/// fitness, those that both lack log entries and have a slow disk come last.
 fn best_first(group: GroupId, mut able: Vec<Successor>) -> Vec<NodeId> {
     able.sort_by_key(|successor| successor.node);
     // Groups start with different voters, so that the leaderships are spread.
@@ -122,8 +124,8 @@ async fn hand_over_group(shared: &Shared, group: &Group) {
     }
 }
 
-/// How much longer than usual a write may take on a node. A node that has just started has not measured its disk yet,
-/// which then counts as the slowest one.
+/// How much longer than usual a write may take on a node, judged by its disk's sync time. A node that has just started has
+/// not measured its disk yet, so it gets the time of the cluster's slowest disk.
 fn extra_write_time(shared: &Shared, node: NodeId) -> Duration {
     let sync = shared.vitals.sync_time(node);
     if sync.is_zero() { shared.write_allowance() } else { write_allowance(sync) }
@@ -161,7 +163,8 @@ pub(super) fn await_successor(shared: &Shared, group: &Group, leader: &Vote, suc
     delay
 }
 
-/// Transfers a leadership, and returns whether this replica has voted for the successor.
+/// Asks `successor` to take over a group, and waits until this replica's vote changes or the time runs out. Returns whether
+/// this replica has voted for the successor.
 pub(super) async fn transfer(shared: &Shared, group: &Group, successor: NodeId) -> bool {
     let mut metrics = group.raft.server_metrics();
     let vote = metrics.borrow_watched().vote;

@@ -32,8 +32,8 @@ const ENTRIES_PER_MESSAGE: u64 = 512;
 /// The most proposals that are queued for a group's core. This exceeds the host's admission limit, so the queue never fills.
 const API_QUEUE: u64 = 65_536;
 
-/// openraft's settings for a group. After every `snapshot_every` entries a snapshot is built and the log purged up to
-/// it.
+/// Builds openraft's settings for a group. After every `snapshot_every` entries, the group builds a snapshot and purges its
+/// older log entries.
 pub fn config(group: GroupId, snapshot_every: u64) -> Result<Arc<Config>, ConfigError> {
     let config = Config {
         cluster_name: group.to_string(),

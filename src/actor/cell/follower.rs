@@ -34,16 +34,17 @@ impl<'a> Follower<'a> {
         &self.0.activity().follower
     }
 
-    /// Makes a step on this `node`. Returns the report for the leader, and the shrinks that the leader should propose.
-    /// A dormant cell starts a holder with the next epoch.
+    /// Makes a step of the cell, and returns its report for the leader and the shrinks that the leader should propose.
+    /// `node` identifies this node. A dormant cell first starts a holder with the next epoch.
     pub fn report(self, node: Holder, at: Moment, next_epoch: impl FnOnce() -> u64) -> (TrafficUpdate, Vec<Shrink>) {
         self.0.schedule().sleep();
         let cell_epoch = self.0.tokens().begin_if_dormant(next_epoch);
         (self.step(Holder { cell_epoch, ..node }, at), self.0.tokens().take_shrinks())
     }
 
-    /// The report that a call for one of the leader's tokens carries, if the cell relies on the leader and has not just
-    /// reported. It has no shrinks, because the caller of a score or a claim may cancel the call.
+    /// Makes a step, and returns a report to send along with a call for one of the leader's tokens. Returns `None` unless
+    /// the cell relies on the leader and has not reported for a tick. Shrinks stay queued for a regular report, because the
+    /// caller of a score or a claim may cancel the call.
     pub fn carried_report(self, node: Holder, at: Moment) -> Option<TrafficUpdate> {
         if !self.relies_on_leader() || !self.0.schedule().has_waited_a_tick(at.monotonic_ms) {
             return None;
@@ -61,7 +62,8 @@ impl<'a> Follower<'a> {
         Some(report)
     }
 
-    /// Like [`Follower::report`], for a node that stops. It ends the holder and returns all unissued tokens.
+    /// Ends the cell's holder because the node stops. Returns the last report for the leader, and the shrinks that give back
+    /// all unissued tokens. The epoch 0 in the report says that the node wants no further allowance.
     pub fn final_report(self, node: Holder, at: Moment) -> (TrafficUpdate, Vec<Shrink>) {
         self.0.schedule().sleep();
         self.0.tokens().end_current(HolderState::Dormant);
@@ -91,12 +93,14 @@ impl<'a> Follower<'a> {
     /// Applies the leader's answer to this report. It publishes the new weights and installs the granted allowances.
     pub fn apply(self, report: &TrafficUpdate, answer: LeaderAnswer) {
         if report.runs_out && answer.granted.is_empty() && !answer.is_refused {
-            // The leader may be granting an allowance now. The cell must fetch it even if no more traffic comes.
+            // The request is still undecided. Report again soon to fetch the allowance, even if no more traffic comes.
             self.0.schedule().request_step();
         } else {
             self.state().misses_tokens.store(false, Ordering::Relaxed);
         }
         self.state().leader_lacks_tokens.store(!answer.has_tokens, Ordering::Relaxed);
+        // The cell gets no allowance if it was refused or may not hold one. In the second case, it relies on the leader only
+        // if the answer has a `quiet_ms`, which lets the cell put off its regular reports.
         let relies_on_leader =
             answer.is_refused || (answer.quiet_ms > 0 && !self.may_hold(self.0.schedule().last_step_ms()));
         self.state().relies_on_leader.store(relies_on_leader, Ordering::Relaxed);
@@ -115,10 +119,12 @@ impl<'a> Follower<'a> {
             HolderState::Running | HolderState::Dormant => tokens.set_state(HolderState::Dormant),
             failed => self.actor_failed(failed),
         }
-        // If the holder has ended, the installation returns the whole allowance.
+        // Install the allowances even if the holder has ended. `install` then gives back all their tokens.
         for granted in answer.granted {
             tokens.install(Block::granted(report.holder, granted));
         }
+        // Put off the next report as far as the leader allows. A cell without a source of tokens asks at its next
+        // opportunity.
         if self.0.state() == HolderState::Running {
             let is_supplied = relies_on_leader || tokens.block().is_some_and(|block| block.has_left());
             self.0.schedule().begin_quiet(Quiet::after_answer(answer.quiet_ms, is_supplied));
@@ -128,11 +134,17 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Applies the answer to a [`Follower::carried_report`]. There is none if the call failed.
+    /// Applies the leader's answer to a [`Follower::carried_report`]. `answer` is `None` if the call failed. The cell then
+    /// stops relying on the leader, and so goes back to regular reports.
     pub fn apply_carried(self, report: &TrafficUpdate, answer: Option<LeaderAnswer>) {
-        let Some(mut answer) = answer else { return self.state().relies_on_leader.store(false, Ordering::Relaxed) };
-        // Only the exchange receives allowances, because it also returns their tokens when they expire.
-        if !std::mem::take(&mut answer.granted).is_empty() {
+        let Some(mut answer) = answer else {
+            self.state().relies_on_leader.store(false, Ordering::Relaxed);
+            return;
+        };
+        // Leave granted allowances for a regular report to fetch. The exchange, which sends those reports, must know of each
+        // allowance, because it gives back the unissued tokens when the allowance expires.
+        let granted = std::mem::take(&mut answer.granted);
+        if !granted.is_empty() {
             self.0.schedule().request_step();
         }
         self.apply(report, answer);
@@ -146,8 +158,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Whether this node may hold an allowance. With a frequency cap, it must know what listeners got from all nodes, or get
-    /// requests that say it.
+    /// Whether this node may hold an allowance of the campaign. Under a frequency cap, the node must be able to count each
+    /// listener's plays, either from its own replica of the shard or from the histories that the ranker's requests carry.
     pub(super) fn may_hold(self, monotonic_ms: u64) -> bool {
         let shard = &self.0.shard;
         !self.0.view().settings.frequency.is_set() || shard.knows_listeners() || shard.gets_histories(monotonic_ms)
@@ -163,21 +175,24 @@ impl<'a> Follower<'a> {
         !self.state().leader_lacks_tokens.load(Ordering::Relaxed)
     }
 
-    /// Whether it is worth asking the leader for a token. It is if the leader had tokens at its latest answer.
+    /// Whether it is worth asking the leader for a token. That is so if the leader had tokens at its latest answer.
     ///
-    /// Otherwise the campaign's free money decides in two cases. One is a cell that relies on the leader, whose latest answer
-    /// may be old and often dates from just after the leader's only token was taken. The other is a request that cannot use
-    /// this node's own allowance.
+    /// If the leader had none, two kinds of requests still ask while the campaign could get another allowance:
+    /// - Those of a cell that relies on the leader. Its latest answer often dates from just after the leader's only token
+    ///   was taken.
+    /// - Those without a history, on a node that applies the frequency cap from histories. They cannot use its own
+    ///   allowance.
     pub(super) fn expects_token(self, query: &ScoreQuery, settings: &CellSettings) -> bool {
         if self.leader_has_tokens() {
             return true;
         }
-        let has_unusable = || !self.can_count(query, settings) && self.0.shard.gets_histories(query.monotonic_ms);
-        let needs_leader = self.relies_on_leader() || has_unusable();
+        let lacks_history = || !self.can_count(query, settings) && self.0.shard.gets_histories(query.monotonic_ms);
+        let needs_leader = self.relies_on_leader() || lacks_history();
         needs_leader && self.0.can_get_allowance(query.moment())
     }
 
-    /// Has the next tick send the cell's request for an allowance, which would otherwise wait for the regular call.
+    /// Records that a bid or a winner has found no token, and wakes the cell. The next tick then sends the cell's request
+    /// for an allowance, which would otherwise wait for the regular call to the leader.
     pub(super) fn note_missing_token(self) {
         if !self.misses_tokens() && !self.relies_on_leader() && !self.0.shard.hosts_actors() {
             self.state().misses_tokens.store(true, Ordering::Relaxed);

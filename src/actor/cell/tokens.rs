@@ -2,6 +2,9 @@
 //!
 //! Each holder has an *epoch* that is unique within one start of the node. An allowance is granted to one epoch, so a
 //! restarted actor never continues the sequence numbers of its predecessor.
+//!
+//! A [`Block`] is the cell's copy of an allowance. *Sealing* it stops the issuing of its tokens for good, and queues a
+//! shrink that gives back the unissued ones.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -44,7 +47,7 @@ pub(super) struct State {
     epoch: Mutex<u64>,
     /// The epoch and the number of the newest allowance that was installed. A later allowance has a larger pair.
     installed: Mutex<(u64, u32)>,
-    /// The shrinks that return the unissued tokens of sealed allowances.
+    /// The shrinks that give back the unissued tokens of sealed allowances.
     shrinks: Mutex<Vec<Shrink>>,
 }
 
@@ -84,6 +87,7 @@ impl<'a> Tokens<'a> {
         if self.is_running() { *current } else { 0 }
     }
 
+    /// Starts the holder of `epoch`, and resets the cell's inbox and schedule for it. `current` is the cell's locked epoch.
     fn begin_locked(self, current: &mut u64, epoch: u64) {
         *current = epoch;
         self.0.inbox().forget_actor();
@@ -122,7 +126,7 @@ impl<'a> Tokens<'a> {
         self.0.schedule().wake_now();
     }
 
-    /// Ends the holder because another cell on this node replaces this one. The successor returns the unissued tokens.
+    /// Ends the holder because another cell on this node replaces this one. The successor gives back the unissued tokens.
     pub fn hand_over_to(self, successor: &Cell) {
         self.end_current(HolderState::Dormant);
         successor.tokens().add_shrinks(self.take_shrinks());
@@ -195,6 +199,7 @@ impl<'a> Tokens<'a> {
         *installed = newest;
         drop(installed);
         let block = Arc::new(block);
+        // A recall covers all allowances with numbers below `recalled_below`.
         if block.number < self.0.view().settings.recalled_below {
             self.retire(Some(block));
             self.0.schedule().wake_now();
@@ -205,7 +210,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Seals the current allowance, and asks for a tick that returns its unissued tokens.
+    /// Seals the current allowance, and asks for a tick that gives back its unissued tokens.
     pub(super) fn give_back(self) {
         self.seal();
         self.0.schedule().wake_now();
@@ -222,7 +227,7 @@ impl<'a> Tokens<'a> {
         self.retire(self.state_if_used().and_then(|tokens| tokens.block.swap(None)));
     }
 
-    /// Seals a block, and queues the shrink that returns its unissued tokens.
+    /// Seals a block, and queues the shrink that gives back its unissued tokens.
     fn retire(self, block: Option<Arc<Block>>) {
         let Some(block) = block else { return };
         let issued = block.seal();
@@ -242,7 +247,8 @@ impl<'a> Tokens<'a> {
         self.state_if_used().map(|tokens| std::mem::take(&mut *tokens.shrinks.lock())).unwrap_or_default()
     }
 
-    /// Queues shrinks for the next tick. They come from another node, or from a call to the leader that failed.
+    /// Queues shrinks, and asks for a tick that passes them on. They come from another node, from a cell that this one
+    /// replaces, or from a call to the leader that failed.
     pub fn add_shrinks(self, shrinks: Vec<Shrink>) {
         if !shrinks.is_empty() {
             self.state().shrinks.lock().extend(shrinks);

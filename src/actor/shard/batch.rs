@@ -66,6 +66,7 @@ impl Settled {
     }
 }
 
+/// Whether an outcome with this status has billed or credited money, so that the reply lists an amount for it.
 fn has_amount(status: OutcomeStatus) -> bool {
     matches!(status, OutcomeStatus::Billed | OutcomeStatus::BilledLate | OutcomeStatus::Reversed)
 }
@@ -78,8 +79,8 @@ pub struct Job {
 }
 
 impl Job {
-    /// Returns the job and its result. The result is unknown if it has not come by the deadline. Dropping it does not
-    /// cancel the job.
+    /// Creates a job, and a future for its result. The future yields [`SettleResult::Unknown`] if no result has come by the
+    /// deadline. Dropping the future does not cancel the job.
     pub fn new(outcomes: Vec<Outcome>, deadline: Instant) -> (Self, impl Future<Output = SettleResult>) {
         let (reply, answer) = oneshot::channel();
         let result = async move {
@@ -103,7 +104,8 @@ impl Job {
 pub struct Batch(Vec<Job>);
 
 impl Batch {
-    /// Divides jobs into batches, in order. A job whose deadline has passed is answered at once.
+    /// Divides jobs into batches of at most `OUTCOMES_MAX` outcomes, in order. A job is never split, so a larger one gets a
+    /// batch of its own. A job whose deadline has passed is left out, and is answered at once as not applied.
     pub fn divide(jobs: impl IntoIterator<Item = Job>) -> Vec<Self> {
         let now = Instant::now();
         let mut batches: Vec<Self> = Vec::new();
@@ -133,7 +135,7 @@ impl Batch {
         outcomes
     }
 
-    /// The number of those outcomes.
+    /// The number of outcomes in all jobs.
     pub fn size(&self) -> usize {
         self.0.iter().map(Job::size).sum()
     }
@@ -148,7 +150,8 @@ impl Batch {
         Self(self.0.extract_if(.., |job| job.deadline <= until).collect())
     }
 
-    /// Sends each job its part of the result.
+    /// Answers all jobs. If the batch was applied, each job gets the results of its own outcomes. Otherwise all get the
+    /// failure.
     pub fn reply(self, result: SettleResult) {
         let SettleResult::Applied { settled, retried } = result else {
             for job in self.0 {

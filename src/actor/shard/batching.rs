@@ -30,13 +30,15 @@ pub enum Urgency {
     Immediate,
 }
 
-/// Whether a report with this deadline has the time to wait. It must leave as much for its entry.
+/// Whether a report with this deadline has the time to be held. It needs about twice [`WAIT_MAX_MS`], once for the wait and
+/// once for writing its log entry.
 pub fn can_wait(deadline: Instant) -> bool {
-    // The node keeps a part of a call's timeout for the reply, so a timeout of one second leaves a little less.
+    // Subtract 100 ms, so that a call with a timeout of one second qualifies. The node keeps a part of it for the reply.
     deadline >= Instant::now() + Duration::from_millis(2 * WAIT_MAX_MS - 100)
 }
 
-/// When a node whose clock shows `now_ms` sends the outcomes that it holds for this leader.
+/// Returns the end of this leader's current period, when the node sends the outcomes that it holds for that leader. `now_ms`
+/// is the node's wall clock. Each leader's periods are shifted by its id, so that they end at different moments.
 pub fn next_departure(leader: NodeId, now_ms: u64) -> Instant {
     let shift_ms = leader % PERIOD_MS * LEADER_STEP_MS;
     Instant::now() + Duration::from_millis(PERIOD_MS - (now_ms + shift_ms) % PERIOD_MS)

@@ -112,6 +112,8 @@ struct Waiting {
 }
 
 impl Waiting {
+    /// Adds a job, and sets when the entry is due. It is due at once if a job cannot wait or enough outcomes have come.
+    /// Otherwise it is due [`batching::ARRIVAL_MS`] after its first job, so that the outcomes of other nodes can join it.
     fn add(&mut self, Queued { job, urgency }: Queued, now: Instant) {
         self.outcomes += job.size();
         self.jobs.push(job);
@@ -148,6 +150,7 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
             }
             continue;
         }
+        // Wait until a job arrives, an entry is done, the waiting jobs are due, or the entries in flight count as stuck.
         let free = BATCH_JOBS - waiting.jobs.len();
         tokio::select! {
             count = queue.recv_many(&mut received, free), if open && free > 0 => {
@@ -172,7 +175,8 @@ async fn run(target: Target, mut queue: mpsc::Receiver<Queued>) {
     }
 }
 
-/// Settles a batch. The first branch is a seeded bug for the simulation, which acknowledges a batch without writing it.
+/// Writes a batch to the log and answers its jobs. `has_immediate` matters only to the seeded bug in the first branch, which
+/// acknowledges a batch of patient reports without writing it.
 async fn propose(target: &Target, batch: Batch, has_immediate: bool) {
     if !has_immediate && mutant!(PatientReportLost) {
         let size = batch.size();
@@ -183,7 +187,8 @@ async fn propose(target: &Target, batch: Batch, has_immediate: bool) {
     }
 }
 
-/// Proposes a batch until its result is known or all its jobs are past their deadlines.
+/// Proposes a batch as one log entry, and answers its jobs. An attempt with an unknown result is repeated until the result
+/// is known or all jobs are past their deadlines.
 async fn settle_all(target: &Target, mut batch: Batch) {
     let Target { host, shard, clock, metrics, surfaces } = target;
     let local = &shard.local;
@@ -195,7 +200,8 @@ async fn settle_all(target: &Target, mut batch: Batch) {
         let reply_by = deadline.checked_sub(REPLY_RESERVE).unwrap_or(deadline);
         let until = reply_by.min(now + TRY_TIMEOUT);
         let mut outcomes = batch.outcomes();
-        // `apply` may read only its command, so each outcome carries the usual skip rate with which it is compared.
+        // Write the usual skip rate into each outcome. `apply` compares the track's skips with that rate, and it cannot read
+        // the rate from this node, because all replicas must get the same result.
         local.usual_skips().stamp(&mut outcomes);
         let directory = host.directory().borrow().clone();
         let settle = commands::settle(outcomes, clock.now_ms(), &surfaces.get(&directory));
@@ -222,7 +228,7 @@ async fn settle_all(target: &Target, mut batch: Batch) {
     }
 }
 
-/// Decodes the book's reply to a batch of `count` outcomes.
+/// Decodes the book's reply to a batch of `count` outcomes. `retried` says whether an earlier attempt had an unknown result.
 fn decode_reply(shard: ShardId, reply: &[u8], count: usize, retried: bool) -> SettleResult {
     let reply = proto::Reply::decode(reply).ok();
     if let Some(reply) = &reply

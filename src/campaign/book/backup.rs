@@ -6,6 +6,9 @@
 //!
 //! A backup holds the book's [records](Book::records_for_backup). The restoring program applies the archived commands to
 //! them, and then turns the book into entries, which any number of shards can take.
+//!
+//! A removed campaign leaves a *final ledger*, which has its totals. The *journal* holds the adjustments of statements, and
+//! the times that a restore or a recovery has lost. Both travel as `proto::Campaign` messages in the field `final_ledgers`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -113,6 +116,8 @@ impl ShardBackup {
 }
 
 impl CampaignState {
+    /// Builds the campaign's entry in a backup, with its pacing state, its history from `archive`, and its open allowances.
+    /// The closed allowances are included only in the form with tokens.
     fn to_backup(&self, archive: &Archive, form: EntryForm) -> CampaignBackup {
         let mut campaign = proto::Campaign { control: self.control.as_deref().cloned(), ..self.to_proto() };
         let mut closed = Vec::new();
@@ -139,7 +144,7 @@ impl CampaignState {
         }
     }
 
-    /// Reads a campaign from a backup. Without tokens, it has no incarnation yet.
+    /// Reads and checks a campaign's entry in a backup. In the form without tokens, the campaign gets its incarnation later.
     ///
     /// # Errors
     /// A description of the defect. A campaign that passes cannot break an invariant of a book.
@@ -198,13 +203,15 @@ impl CampaignState {
 }
 
 impl Allowance {
+    /// Builds the allowance's record in a backup. A placeholder replaces its holder, so that no node of the new cluster
+    /// issues its tokens again.
     fn to_backup(&self, form: EntryForm) -> proto::Allowance {
         // The campaign's entry has the key and the incarnation, so the allowance does not repeat them.
         let record = self.to_proto(0, 0);
         match form {
             EntryForm::WithTokens if self.holder == NO_HOLDER => record,
             EntryForm::WithTokens => proto::Allowance { holder: Some(FORMER_HOLDER), ..record },
-            // No old token is valid in the new cluster, so none can come late.
+            // Clear the late window, because no old token is valid in the new cluster.
             EntryForm::WithoutTokens => proto::Allowance {
                 holder: Some(NO_HOLDER),
                 late_window_ms: 0,
@@ -216,6 +223,7 @@ impl Allowance {
         }
     }
 
+    /// Reads an allowance from a backup. It refuses one that names a real holder, or that ended before it was granted.
     fn from_backup(record: &proto::Allowance, form: EntryForm) -> Result<Self, String> {
         let allowance = Self::from_proto(record.clone())?;
         let number = allowance.number;
@@ -279,7 +287,8 @@ impl Book {
         self.restoration.as_ref().is_some_and(|restoration| !restoration.finished)
     }
 
-    /// Whether a command must wait until the restore is finished. Outcomes need not wait if no old token is valid.
+    /// Whether a command must be refused because a restore is unfinished. Outcomes are let through if the restore keeps no
+    /// tokens, because none of them can bill then.
     pub(super) fn waits_for_restore(&self, kind: &Kind) -> bool {
         let Some(restoration) = &self.restoration else { return false };
         if restoration.finished {
@@ -320,11 +329,14 @@ impl Book {
         }
     }
 
+    /// Starts a restore into this book, which must be empty. It also records the time that the backup lacks, for the
+    /// statements.
     fn begin_restore(&mut self, backup_id: &[u8], begin: &RestoreBegin) -> Reply {
         if !self.is_empty() {
             return refused(Refusal::WrongState, "the cluster already has campaigns. Restore into a new cluster");
         }
-        // The records of a deleted campaign could be mistaken for those of a restored one with the same incarnation.
+        // A restore with tokens keeps the old incarnations, so it needs a book that never had a campaign. The records of a
+        // deleted campaign could otherwise be mistaken for those of a restored one with the same incarnation.
         let keeps_tokens = begin.keeps_tokens;
         if keeps_tokens && self.next_incarnation > 1 {
             return refused(Refusal::WrongState, "the cluster has had campaigns. Restore into a new cluster");
@@ -335,14 +347,15 @@ impl Book {
         }
         self.restoration = Some(Restoration { backup_id: backup_id.to_vec(), keeps_tokens, ..Restoration::default() });
         if keeps_tokens {
-            // The first tick normally lets a shard follow late reports, but the old cluster's reports can come before it.
+            // Turn on the counting of late reports now. The first tick normally does so, but old reports can come before it.
             self.silences.get_or_insert_default();
         }
         self.changes.meta = true;
         Reply::default()
     }
 
-    /// Adds a batch of a backup's entries. Campaigns that an earlier attempt has already added are left as they are.
+    /// Checks a batch of a backup's entries, and then adds them to the book. Campaigns that an earlier attempt has already
+    /// added are left as they are.
     fn restore_campaigns(
         &mut self,
         backup_id: &[u8],
@@ -370,6 +383,7 @@ impl Book {
             self.restore_removed(removed, at_ms, restore);
         }
         self.restore_tracks(&restore.tracks);
+        // Note the longest late window of these campaigns in the journal's record of the lost time.
         let late_windows_ms = campaigns.values().map(|campaign| campaign.state.longest_late_window_ms);
         self.widen_lost(backup_id, late_windows_ms.max().unwrap_or(0));
         for campaign in campaigns.into_values() {
@@ -379,8 +393,8 @@ impl Book {
         Ok(())
     }
 
-    /// Whether a removed campaign is older than the campaign that has its name now, and than all future ones. Its history
-    /// is stored under its incarnation, which they must not share. An entry without a history always passes.
+    /// Whether a removed campaign's incarnation is lower than that of any present or future campaign of the same name. Its
+    /// history is stored under that incarnation, so no other campaign may get it. An entry without a history always passes.
     fn has_older_incarnation(&self, removed: &proto::Campaign) -> bool {
         if removed.archive.is_empty() {
             return true;
@@ -445,7 +459,7 @@ impl Book {
             self.list_history(&history);
         }
         self.feed_totals(FeedEvent::Restored, &self.state(at).to_proto(), at_ms, splits_owners);
-        // None of the campaign's records is on this cluster's disks yet.
+        // Mark all of the campaign's records for saving, because none is on this cluster's disks yet.
         for part in Part::ALL {
             self.mark(at, part);
         }
@@ -462,7 +476,8 @@ impl Book {
         mutant!(RestoreForgetsLateWindows) || self.tails.restore(tail, next_allowance, &mut self.archive)
     }
 
-    /// Adds an entry of the journal, or the final ledger and the history of a removed campaign.
+    /// Adds one entry of the request's field `final_ledgers`. Usually it has the final ledger of a removed campaign, its
+    /// history, or both. If its field `journal` is set, the message is no campaign and only wraps a record of the journal.
     fn restore_removed(&mut self, removed: &proto::Campaign, at_ms: u64, restore: &RestoreCampaigns) {
         if let Some(entry) = &removed.journal {
             return self.restore_journal_entry(removed.key, entry, at_ms, restore.feeds_accounts);

@@ -5,7 +5,8 @@
 //! 3. `record` enters that change in the token, the ledger, the history, the lift and the feed.
 //!
 //! `facts` first splits an outcome into what it states, `measure` counts its placement and its stream for lift, and
-//! `audience` counts its listener. Every outcome runs this code, so it avoids allocations.
+//! `audience` counts its listener. A *fact* is one such statement, for example "streamed" or "the play is over". Every
+//! outcome runs this code, so it avoids allocations.
 
 mod audience;
 mod change;
@@ -63,6 +64,7 @@ impl Book {
         }
         let rules = self.rules(settle, None);
         if rules.by_period {
+            // From the first such command on, removed campaigns keep their labels, so that reports can filter by them.
             self.keep_labels();
         }
         let mut reply = Reply { outcomes: Vec::with_capacity(settle.outcomes.len()), ..Reply::default() };
@@ -96,6 +98,8 @@ impl Book {
         reply
     }
 
+    /// Collects the rules under which a command's outcomes are applied. [`Rules`] explains each one. Most are flags of the
+    /// command, so that a command of an older release, which lacks the flag, keeps its meaning when the log is replayed.
     fn rules<'a>(&self, settle: &'a Settle, reversal: Option<&'a Reverse>) -> Rules<'a> {
         Rules {
             now_ms: self.time(settle.now_ms),
@@ -112,7 +116,8 @@ impl Book {
         }
     }
 
-    /// Applies each fact of an outcome, and returns the status with the highest [`precedence`].
+    /// Counts an outcome for lift if its token is part of a lift measurement, and applies each of its facts. Returns the
+    /// status with the highest [`precedence`]. A billed amount is appended to `amounts`.
     fn settle_outcome(&mut self, outcome: &Outcome, rules: &Rules<'_>, amounts: &mut Vec<u64>) -> OutcomeStatus {
         let facts = Facts::of(outcome);
         if outcome.measured {

@@ -64,7 +64,9 @@ impl CampaignState {
 }
 
 impl Book {
-    /// Prepares the book of a surviving replica for a recovery. The feed skips positions, so its readers see a gap.
+    /// Prepares the book of a surviving replica for a recovery. It skips the numbers that the lost commands may have used,
+    /// keeps allowances open, and notes the lost time in the journal, each as far as the feature level allows. The feed
+    /// skips positions too, so its readers see a gap.
     pub fn continue_after_loss(&mut self, loss: &Loss) {
         self.skip_lost_numbers(loss.feature_level);
         if loss.feature_level >= Loss::KEPT_OPEN_LEVEL {
@@ -78,8 +80,9 @@ impl Book {
         }
     }
 
-    /// Applies both rules at the end of a restore that keeps tokens. Unlike a recovery, a restore starts a new feed, and its
-    /// first step has already noted the lost time.
+    /// Skips the numbers that the lost commands may have used and keeps allowances open, at the end of a restore that keeps
+    /// tokens. The feed and the journal need nothing, because a restore starts a new feed and has already noted the lost
+    /// time.
     pub(super) fn continue_after_restore(&mut self, now_ms: u64) {
         self.skip_lost_numbers(Loss::KEPT_OPEN_LEVEL);
         self.keep_allowances_open(now_ms);
@@ -95,7 +98,7 @@ impl Book {
         for at in self.positions() {
             let state = self.state_mut(at);
             if feature_level >= Loss::JOURNAL_LEVEL && state.next_allowance == 1 {
-                // The campaign has no allowance yet, and so no recorded terms. Without this entry, the skipped numbers would
+                // Record terms for a campaign that has had no allowance yet. Without this entry, the skipped numbers would
                 // look like allowances from before level 5, which recorded none.
                 let owner = state.spec.owner.clone();
                 state.token_terms.push(TokenTerms { from_allowance: 1, owner, ..TokenTerms::default() });
@@ -108,7 +111,7 @@ impl Book {
             }
             state.next_allowance = state.next_allowance.saturating_add(SKIPPED);
             self.mark(at, Part::Ledger);
-            // All campaigns of a shard would take several times as much memory if they stayed unpacked.
+            // Pack the changed campaign again. Unpacked, all campaigns would take several times as much memory.
             self.pack();
         }
     }
@@ -122,10 +125,11 @@ impl Book {
             }
             let state = self.state(at);
             let key = state.key;
-            // A frozen allowance only holds money back after an earlier recovery or restore, so it awaits no reports.
+            // Skip frozen allowances. They only hold money back after an earlier recovery or restore, and await no reports.
             let live = state.open.values().rev().filter(|allowance| !allowance.is_frozen());
             let numbers: Vec<u32> = live.take(KEPT_OPEN_MAX).map(|allowance| allowance.number).collect();
             for number in numbers {
+                // Move the allowance to its new time in the queue of closings.
                 let before = Due::closing(key, &self.state(at).open[&number]);
                 let after = self.change_allowance(at, number, |allowance| {
                     allowance.keep_open_until(until_ms);

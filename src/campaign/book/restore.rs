@@ -1,7 +1,7 @@
 //! Reads a book from its [`records`](super::records).
 //!
 //! Campaigns are decoded, checked and packed a few at a time. Unpacked, all campaigns of a shard would need several
-//! times as much memory, and the allocator would not return it.
+//! times as much memory, and the allocator would not give it back. To *pack* a campaign is to store it in a compact form.
 
 use std::{collections::BTreeMap, mem, sync::Arc};
 
@@ -51,8 +51,8 @@ impl Book {
         Self::restore_each(&mut records.into_iter(), &mut |_| {})
     }
 
-    /// Works like [`Book::restore`], and calls `each` for every campaign before it is packed. This happens even if a
-    /// later campaign causes an error.
+    /// Reads a book from records in key order, and calls `each` for every campaign before it is packed. `each` may already
+    /// have seen some campaigns when a later one causes an error.
     ///
     /// # Errors
     /// See [`Book::restore`].
@@ -208,7 +208,7 @@ fn load_campaigns(
         }
     }
     book.pack();
-    // A B-tree that is built at once has full nodes and needs less memory.
+    // Rebuild both indexes, because a B-tree that is built at once has full nodes and needs less memory.
     book.by_name = mem::take(&mut book.by_name).into_iter().collect();
     book.purges = mem::take(&mut book.purges).into_iter().collect();
     Ok(())
@@ -223,6 +223,8 @@ struct Parts {
 }
 
 impl Parts {
+    /// Decodes one record of the campaign, and adds it to what was read. The settings must come first, and the ledger
+    /// second.
     fn read(&mut self, record: &Record) -> Result<(), String> {
         let kind = record.key[0];
         let id = &record.key[1..];
@@ -258,6 +260,7 @@ impl Parts {
         Ok(())
     }
 
+    /// The campaign that is being read. It is an error if its ledger record has not come yet.
     fn state(&mut self) -> Result<&mut CampaignState, &'static str> {
         self.state.as_mut().ok_or("the campaign is missing")
     }
@@ -336,6 +339,7 @@ fn allowance_of(record: &Record) -> Result<(CampaignId, Allowance), String> {
     Ok((campaign, Allowance::from_proto(allowance)?))
 }
 
+/// Builds an error message that names the record by its key in hexadecimal.
 fn record_error(record: &Record, reason: &str) -> String {
     let key: String = record.key.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("record {key}: {reason}")
@@ -348,6 +352,7 @@ fn cap_play_page(id: &[u8]) -> Result<u16, String> {
     Ok(u16::from_be_bytes(*page))
 }
 
+/// Reads a campaign's key from `id`, which is a record's key without its first byte, the kind.
 fn campaign_id(id: &[u8]) -> Result<u64, String> {
     Ok(u64::from_be_bytes(id.try_into().map_err(|_| WRONG_LENGTH)?))
 }

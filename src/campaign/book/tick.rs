@@ -1,5 +1,11 @@
-//! Applies a shard's tick. Shrinks come first because they free money, then grants, then checkpoints. Also applies
-//! recalls, which ask the holders for shrinks.
+//! Applies a shard's tick, which is the log entry with the requests of its actors. It has three kinds, applied in this
+//! order:
+//!
+//! 1. A *shrink* frees the money of the tokens that a holder has not issued, so that the grants can use it.
+//! 2. A *grant* reserves money and creates an allowance.
+//! 3. A *checkpoint* stores a campaign's pacing state.
+//!
+//! A *recall* is a command of its own. It asks all holders of a campaign to give back their unissued tokens.
 
 use std::sync::Arc;
 
@@ -88,7 +94,7 @@ impl Book {
         Reply { grants, ..Reply::default() }
     }
 
-    /// Asks the holders to stop issuing from the campaign's present allowances, and to return their unissued tokens.
+    /// Asks the holders to stop issuing from the campaign's present allowances, and to give back their unissued tokens.
     pub(super) fn recall(&mut self, recall: &Recall) -> Reply {
         let Some(at) = self.position(recall.campaign, recall.incarnation) else {
             return refused(Refusal::NotFound, "no campaign of this name");
@@ -102,6 +108,7 @@ impl Book {
         Reply::default()
     }
 
+    /// Applies one grant, which opens an allowance if the book approves it. The reply has the status and the allowance.
     fn grant(&mut self, grant: &Grant, now_ms: u64, tick: &Tick) -> GrantReply {
         let Some(at) = self.position(grant.campaign, grant.incarnation) else {
             return GrantReply { status: GrantStatus::NotEligible as i32, allowance: None };

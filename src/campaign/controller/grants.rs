@@ -23,8 +23,9 @@ pub struct Current {
     pub issued: u32,
 }
 
-/// The allowances that lost processes were issuing from. Nobody knows how many of their tokens were issued, so they are
-/// assumed to be issued evenly over the allowance's life. If all counted at once, the pacer would pause the campaign.
+/// Estimates how many tokens each lost holder has issued from its newest allowance. A holder is lost if `runs` is false for
+/// it. Its tokens are assumed to be issued evenly over the allowance's life, but never fewer than the book has outcomes for.
+/// If all tokens counted as issued at once, the pacer would pause the campaign.
 pub(super) fn presumed_currents(campaign: &CampaignState, now_ms: u64, runs: impl Fn(&Holder) -> bool) -> Vec<Current> {
     let mut holders: Vec<Holder> = Vec::new();
     let mut currents = Vec::new();
@@ -32,7 +33,7 @@ pub(super) fn presumed_currents(campaign: &CampaignState, now_ms: u64, runs: imp
         if now_ms >= allowance.issue_until_ms || runs(&allowance.holder) || holders.contains(&allowance.holder) {
             continue;
         }
-        // A holder has used up or returned the allowances before its newest one.
+        // Remember the holder, so that its older allowances are skipped. It has used them up or given them back.
         holders.push(allowance.holder);
         let life_ms = allowance.issue_until_ms.saturating_sub(allowance.granted_ms).max(1);
         let evenly = u64::from(allowance.n) * now_ms.saturating_sub(allowance.granted_ms) / life_ms;
@@ -42,7 +43,8 @@ pub(super) fn presumed_currents(campaign: &CampaignState, now_ms: u64, runs: imp
     currents
 }
 
-/// Adds the state of the campaign's money to the `input` of a pacer's step. See [`holds`] for `currents`.
+/// Fills in the money in the `input` of a pacer's step: what is settled, reserved, held by issued tokens and expected from
+/// late plays. With a daily cap, it adds today's figures too. `currents` are the allowances that holders still issue from.
 pub(super) fn with_money(
     mut input: StepInput,
     campaign: &CampaignState,
@@ -69,17 +71,17 @@ pub(super) fn with_money(
 /// The money that grants may reserve.
 #[derive(Clone, Copy)]
 pub(super) struct Grantable {
-    /// What the budget leaves beside the expected late plays.
+    /// The budget's free money, minus the money for the expected late plays.
     pub(super) budget_micros: u64,
-    /// What the daily cap leaves beside those of today.
+    /// The daily cap's free money, minus the money for the late plays that are expected for today.
     pub(super) day_micros: u64,
 }
 
 impl Grantable {
-    /// The money of an expired token is free in the ledger, although its play may still be reported. The part that the
-    /// pacer expects to bill late is therefore held back here.
+    /// Computes what the budget and today's cap leave for grants. It holds back the money that the pacer expects late plays
+    /// to bill, because the ledger shows the money of an expired token as free although its play may still be reported.
     pub(super) fn new(pacer: &Pacer, campaign: &CampaignState, today: Option<Today>) -> Self {
-        // Without this tolerance, a small budget or cap would mostly end one play short.
+        // Hold back a quarter of a play less than expected. Otherwise a small budget or cap would mostly end one play short.
         let tolerance_micros = campaign.spec.price_micros / 4;
         let held_back_micros = pacer.late_micros().saturating_sub(tolerance_micros);
         let budget_micros = campaign.ledger.free_micros().saturating_sub(held_back_micros).min(campaign.free_micros());
@@ -95,7 +97,7 @@ impl Grantable {
         Self { budget_micros, day_micros }
     }
 
-    /// What both limits leave.
+    /// The money that both the budget and the daily cap allow.
     pub(super) fn micros(self) -> u64 {
         self.budget_micros.min(self.day_micros)
     }
@@ -120,8 +122,8 @@ fn holds(campaign: &CampaignState, currents: &[Current], day: Option<u32>) -> Ho
     holds
 }
 
-/// The grant for the leader's cell, sized for its `share` of the traffic. Returns `None` if the book would refuse any
-/// grant.
+/// Plans the grant for the leader's own cell, sized for its `share` of the traffic. Returns `None` if the book would refuse
+/// any grant, or if the grant would have no tokens.
 pub(super) fn grant(
     pacer: &Pacer,
     holder: Holder,

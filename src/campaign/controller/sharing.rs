@@ -1,10 +1,10 @@
 //! Divides a campaign's money between the leader and the holders on other nodes, in proportion to their traffic.
 //!
-//! A holder issues its tokens without a call to another node, and returns the rest when its allowance ends. If a
+//! A holder issues its tokens without a call to another node, and gives back the rest when its allowance ends. If a
 //! campaign has too few deliveries left to divide, only the leader issues its tokens.
 //!
 //! A node whose request fails is *refused*, and stops asking. The leader judges it again with each of its reports, and
-//! lifts the refusal once a request would succeed.
+//! lifts the refusal once a request would succeed. A node's *demand* is a decaying count of its opportunities.
 
 use super::grants::{Current, Grantable};
 use crate::{
@@ -70,6 +70,7 @@ impl TrafficUpdate {
     }
 }
 
+/// Returns the number of a cell's newest allowance if that allowance belongs to this holder's epoch, and otherwise 0.
 fn newest_received(holder: Holder, (epoch, number): (u64, u32)) -> u32 {
     if epoch == holder.cell_epoch { number } else { 0 }
 }
@@ -97,13 +98,14 @@ pub(super) struct Sharing {
 }
 
 impl Sharing {
-    /// Updates the shares from the leader's own traffic and the reports of other nodes. Returns the sum of that
-    /// traffic.
+    /// Updates each node's demand from the leader's `own` traffic and the reports of other nodes. Returns the traffic of all
+    /// nodes together.
     pub(super) fn learn(&mut self, own: StepInput, reports: &[TrafficUpdate]) -> StepInput {
         let mut all = own;
         for report in reports {
             all.add(&report.seen);
         }
+        // Let the earlier demand decay by the amount of new traffic, so that the shares follow recent traffic.
         let keep = (-(all.opportunities as f64) / (MEMORY_PER_NODE * self.nodes() as f64)).exp();
         self.own = self.own * keep + own.opportunities as f64;
         for other in &mut self.others {
@@ -115,7 +117,8 @@ impl Sharing {
         all
     }
 
-    /// Replaces what the leader knows about the reporting node. Its demand and a refusal carry over.
+    /// Replaces what the leader knows about the reporting node. The node's earlier demand is added, and a refusal stays in
+    /// force. A node that wants no further allowance is forgotten.
     fn take_report(&mut self, report: &TrafficUpdate) {
         let TrafficUpdate { holder, current, newest, runs_out, ref seen } = *report;
         let known = self.others.iter().position(|other| other.holder.node_id == holder.node_id);
@@ -133,8 +136,9 @@ impl Sharing {
         }
     }
 
-    /// Forgets holders whose allowance closed without a final report. A running holder reports the end of its allowance
-    /// one hold time before the closing. The unissued tokens of a lost holder must not count as unbilled placements.
+    /// Forgets each holder whose current allowance has closed without being used up. Such a holder is lost, because a
+    /// running one reports the end of its allowance one hold time before the closing. If it were kept, its unissued tokens
+    /// would count as unbilled placements.
     pub(super) fn forget_lost(&mut self, campaign: &CampaignState) {
         let is_lost = |current: Current| {
             let is_used_up = campaign.closed.get(&current.number).is_some_and(|closed| closed.outstanding() == 0);
@@ -149,7 +153,7 @@ impl Sharing {
         self.others.iter().any(is_same)
     }
 
-    /// The nodes that have recently had traffic for the campaign. The leader always counts.
+    /// The number of nodes that have recently had traffic for the campaign, always including the leader.
     pub(super) fn nodes(&self) -> usize {
         self.others.len() + 1
     }
@@ -172,7 +176,9 @@ impl Sharing {
         if all > 0.0 { (1.0 - served / all).max(OWN_SHARE_MIN) } else { 1.0 }
     }
 
-    /// The grants for the holders that have requested one. `own` is the leader's grant in the same entry.
+    /// Plans a grant for each holder on another node that has requested one, and updates which nodes are refused. A grant
+    /// covers [`HEADROOM`] times the node's expected traffic, within its part of the free money. `own` is the leader's grant
+    /// in the same log entry, which takes its money and its allowance number first.
     pub(super) fn grants(
         &mut self,
         pacer: &Pacer,
@@ -204,13 +210,15 @@ impl Sharing {
                 other.is_refused = false;
                 continue;
             }
+            // Size the allowance by the node's share of the traffic.
             let share = other.demand / all_demand.max(1.0);
             let life_ms = pacer.life_ms_for(share, now_ms).max(life_min_ms).min(life_max_ms);
             let expected = pacer.pace_share_tokens(life_ms) as f64 * share;
             let n = ((HEADROOM * expected) as u64).min(tokens_max);
-            let is_late = campaign.spec.goal() != Goal::OptIn && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
+            let is_near_end =
+                campaign.spec.goal() != Goal::OptIn && now_ms + LAST_LIVES * life_ms > campaign.spec.end_ms;
             other.is_refused = n < TOKENS_MIN
-                || is_late
+                || is_near_end
                 || !has_room_for_allowance(campaign, &grants, holders)
                 || !campaign.is_eligible(now_ms)
                 || !pacer.is_divisible(holders);
@@ -231,8 +239,9 @@ impl Sharing {
     }
 }
 
-/// Whether another node may get an allowance beside the open ones and the `planned` ones. The limits lie below the book's,
-/// so that the leader can always get its own.
+/// Whether the campaign may have one more allowance for another node, beside the open and the `planned` ones. Both the
+/// number of allowances and the sum of their tokens are limited. These limits are lower than the book's, so that the leader
+/// can always get its own allowance.
 fn has_room_for_allowance(campaign: &CampaignState, planned: &[Grant], holders: usize) -> bool {
     let open_of_all_max = OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER;
     let open_max = (OPEN_PER_HOLDER * holders).clamp(OPEN_MIN, open_of_all_max);

@@ -94,7 +94,8 @@ pub async fn restore(
     Ok(Restored { backup, incarnation, shards, repeated: finished })
 }
 
-/// Verifies and replays a backup, so that the cluster is not touched before all its entries are known. The call blocks.
+/// Verifies a backup, replays its archive, and writes the entries that the restore will send into temporary files. This
+/// happens first, so that the cluster is not touched before all entries are known. The call blocks.
 fn prepare(dir: &Path, progress: impl Fn(u64)) -> Result<Prepared, BackupError> {
     let replayed = files::temporary_dir()?;
     let mut campaign_files = Vec::new();
@@ -159,7 +160,7 @@ fn id_of(backup: &Verified) -> Vec<u8> {
     id.wrapping_add(backup.archive_files.into()).to_be_bytes().to_vec()
 }
 
-/// Sends the entries of some files, and returns their digest.
+/// Sends the entries of these files to the cluster in concurrent batches, and returns the digest of what was read.
 async fn send(
     client: &Client,
     backup_id: &[u8],
@@ -188,9 +189,10 @@ async fn send(
     reading.await.expect("the task does not panic")
 }
 
-/// Turns files into batches, and returns the digest of their entries. The call blocks.
+/// Reads the entries of these files into the channel `batches`, and returns their digest. The call blocks.
 ///
-/// Sending fails only if the receiver is dropped, and the receiver then reports its own error.
+/// A closed channel is no error here. It closes only if sending to the cluster has failed, and [`send`] reports that
+/// failure.
 fn read(files: &[PathBuf], batches: &mpsc::Sender<Vec<Vec<u8>>>) -> Result<LedgersDigest, BackupError> {
     let mut digest = LedgersDigest::default();
     for file in files {

@@ -55,7 +55,9 @@ pub fn verify(dir: &Path, progress: impl Fn(u64)) -> Result<Verified, BackupErro
     verify_each(dir, progress, |_, _| Ok(()))
 }
 
-/// Works like [`verify`], and gives `each` the number and the entries of every shard that it has replayed.
+/// Checks a backup's files and campaigns, replays its archive, and returns what a restore would bring back. It calls `each`
+/// with the number and the entries of every replayed shard. A backup of format 1 has nothing to replay, so `each` is not
+/// called.
 pub(crate) fn verify_each(
     dir: &Path,
     progress: impl Fn(u64),
@@ -77,6 +79,7 @@ pub(crate) fn verify_each(
     if verified.manifest.format != CAMPAIGNS_FORMAT {
         return replay(dir, verified, progress, each);
     }
+    // A backup of format 1 holds the campaigns' entries directly.
     let mut problems = Vec::new();
     let knows_level = verified.feature_level <= FEATURE_LEVEL;
     for entry in &verified.manifest.shards {
@@ -125,7 +128,8 @@ fn check_file(path: &Path, file: &ListedFile<'_>) -> io::Result<Option<String>> 
     Ok(None)
 }
 
-/// Applies the archive to each snapshot, and completes `verified` with the result.
+/// Applies the archived commands to each shard's snapshot, checks the resulting campaigns, and passes the shard's entries to
+/// `each`. Returns `verified` with the counts and the time that a restore would reach.
 fn replay(
     dir: &Path,
     mut verified: Verified,

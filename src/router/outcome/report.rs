@@ -64,6 +64,7 @@ impl Router {
         if request.flush {
             self.collector.flush();
         }
+        // The collector holds the outcomes of a patient report, so that they share log entries with other outcomes.
         let waits = request.patient && !request.flush && batching::can_wait(deadline);
         let mut settling = Vec::with_capacity(groups.len());
         for (shard, Group { positions, outcomes }) in groups {
@@ -78,6 +79,7 @@ impl Router {
             enter_results(settled, positions, &surfaces, &mut results);
         }
 
+        // Count each result in the statistics, and add the placement id unless the token is invalid.
         for (position, event) in request.events.iter().enumerate() {
             let result = &mut results[position];
             if let Some(surface) = surfaces[position] {
@@ -108,12 +110,13 @@ impl Router {
     }
 }
 
-/// Turns the answer of one shard into the results of its events, which have these positions in the request.
+/// Turns the answer of one shard into the results of its events, which have these positions in the request. `surfaces` has
+/// one element for each event of the request, which is `None` for a hold-out.
 fn enter_results(answer: SettleResult, positions: Vec<usize>, surfaces: &[Option<u16>], results: &mut [OutcomeResult]) {
     let failure = match answer {
         SettleResult::Applied { settled, retried } => {
             for (position, Settled { mut status, billed_micros }) in positions.into_iter().zip(settled) {
-                // A hold-out never bills, so its caller has lost nothing if the book no longer knows the token.
+                // Report a hold-out that the book no longer knows as released. It never bills, so nothing is lost.
                 let is_hold_out = surfaces[position].is_none();
                 if is_hold_out && matches!(status, proto::OutcomeStatus::ClosedUnknown | proto::OutcomeStatus::Lost) {
                     status = proto::OutcomeStatus::Released;
@@ -149,14 +152,14 @@ fn authenticate(event: &v1::OutcomeEvent, keys: &TokenKeys) -> Result<proto::Out
         return Err(Rejected { status: OutcomeStatus::InvalidEvent, detail });
     }
     let token = keys.open(&event.token).map_err(|error| match error {
-        // Most likely the keys were rotated and this node has not received the new one yet.
+        // Answer UNAVAILABLE, so that the caller retries. Most likely this node has not received a rotated key yet.
         TokenError::KeyAhead => Rejected { status: OutcomeStatus::Unavailable, detail: error.to_string() },
         _ => Rejected { status: OutcomeStatus::InvalidToken, detail: error.to_string() },
     })?;
     Ok(proto::Outcome { kind: kind.into(), stream_ms, last, new_listener, ..outcome_of(&token, seal_of(&event.token)) })
 }
 
-/// The fields of an outcome that come from its token, or from its placement id.
+/// Builds an outcome from the fields of a token or a placement id. The caller adds what happened to the placement.
 #[inline]
 pub(super) fn outcome_of(token: &TokenFields, seal: u64) -> proto::Outcome {
     let origin = match token.details {

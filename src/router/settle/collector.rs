@@ -1,4 +1,5 @@
-//! Holds the outcomes of patient reports, and sends them to their leaders together. [`batching`] says for how long.
+//! Holds the outcomes of patient reports, and sends them to their leaders together. A report is *patient* if its caller
+//! accepts a short delay, so that many outcomes can share one log entry. [`batching`] says how long they are held.
 //!
 //! The outcomes for all shards of one leader leave at the same moment, so they share one message between the nodes.
 
@@ -22,14 +23,14 @@ use super::settler::Settler;
 
 /// Once this many outcomes are held, they leave without further waiting, because they already fill their log entries.
 const ENOUGH_OUTCOMES: usize = 4_096;
-/// While this many outcomes have no result yet, further ones without a caller are dropped. Admission already limits the
-/// outcomes of reports.
+/// While this many sent outcomes have no result yet, [`Collector::post`] drops further ones. The outcomes of reports need no
+/// such limit here, because admission already limits them.
 const UNSETTLED_MAX: usize = 262_144;
 /// How long the node tries to settle an outcome that has no caller. If that fails, the token's money is freed later, by
 /// its first report or its expiry.
 const POST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The patient outcomes of one node.
+/// Holds the outcomes that may wait on one node, until they are due to be sent.
 pub(crate) struct Collector {
     clock: Arc<NodeClock>,
     state: Mutex<State>,
@@ -79,8 +80,9 @@ impl Collector {
         Arc::new(Self { clock, state: Mutex::default(), rescheduled: Notify::new() })
     }
 
-    /// Holds outcomes of authenticated tokens of one shard. They are settled even if the caller drops the future.
-    /// `leader` only selects the time at which they leave, so it may be outdated or unknown.
+    /// Queues authenticated outcomes of one shard until the next departure to their leader, and returns their future result.
+    /// They are settled even if the caller drops that future. `leader` only selects the time of the departure, so it may be
+    /// outdated or unknown.
     pub(crate) fn hold(
         &self,
         shard: ShardId,
@@ -109,7 +111,7 @@ impl Collector {
         result
     }
 
-    /// Holds an outcome that has no caller, unless too many are unsettled.
+    /// Queues an outcome whose result nobody waits for. The outcome is dropped if [`UNSETTLED_MAX`] others are in flight.
     pub(crate) fn post(&self, shard: ShardId, leader: Option<NodeId>, outcome: Outcome) {
         let has_room = self.state.lock().in_flight < UNSETTLED_MAX;
         if has_room {
@@ -117,7 +119,7 @@ impl Collector {
         }
     }
 
-    /// Ends the wait of the outcomes that are held now.
+    /// Makes all held outcomes due at once, so that the sending task sends them without further delay.
     pub(crate) fn flush(&self) {
         let mut state = self.state.lock();
         if !state.held.is_empty() {
@@ -159,7 +161,7 @@ impl Collector {
         }
     }
 
-    /// Takes the outcomes that are due by now, and counts them as in flight.
+    /// Removes the held outcomes that are due by `now`, counts them as in flight, and returns them in batches by shard.
     fn depart(&self, now: Instant) -> Vec<Departure> {
         let State { held, outcomes, in_flight, .. } = &mut *self.state.lock();
         let mut batches = Vec::new();
@@ -176,7 +178,7 @@ impl Collector {
     }
 }
 
-/// Settles a batch, and returns the number of its outcomes.
+/// Settles a batch and answers its callers. Returns the number of its outcomes, which are then no longer in flight.
 async fn send(settler: &Settler, departure: Departure) -> usize {
     let Departure { shard, batch, urgency } = departure;
     let size = batch.size();

@@ -62,7 +62,9 @@ impl Settler {
         self.proposers.get(shard.0 as usize).map(|(proposer, _)| proposer)
     }
 
-    /// Applies outcomes of authenticated tokens of one shard, in order. The leader may delay those of patient reports.
+    /// Applies authenticated outcomes of one shard, in order. If another node leads the shard, they are forwarded to it. If
+    /// this node leads or the forwarding fails, the local proposer takes them. With [`Urgency::Batched`], the leader may
+    /// delay them briefly.
     pub(crate) async fn settle(
         &self,
         shard: ShardId,
@@ -135,6 +137,7 @@ impl Settler {
     }
 }
 
+/// Ends the trace span of a forwarded batch with the gRPC code that matches its result.
 fn finish(span: CallSpan, result: &SettleResult) {
     match result {
         SettleResult::Applied { .. } => span.finish(Code::Ok, ""),
@@ -143,7 +146,8 @@ fn finish(span: CallSpan, result: &SettleResult) {
     }
 }
 
-/// Decodes another node's answer for `count` outcomes. If it cannot be understood, the outcomes may still have been applied.
+/// Decodes another node's answer for `count` outcomes. An unreadable answer gives [`SettleResult::Unknown`], because the
+/// outcomes may still have been applied.
 fn settle_result(answer: &[u8], count: usize) -> SettleResult {
     let Ok(v1::SettleResponse { fate: Some(fate) }) = v1::SettleResponse::decode(answer) else {
         return SettleResult::Unknown;
@@ -159,7 +163,7 @@ fn settle_result(answer: &[u8], count: usize) -> SettleResult {
     }
 }
 
-/// Encodes the answer that [`settle_result`] decodes.
+/// Encodes a result as the answer to the node that has forwarded the outcomes. [`settle_result`] decodes it there.
 fn encode_result(result: SettleResult) -> Bytes {
     let fate = match result {
         SettleResult::Applied { settled, retried } => {
@@ -185,6 +189,7 @@ impl PeerAnswerer {
 }
 
 impl Answerer for PeerAnswerer {
+    /// Decodes a request of another node, passes it to the settler or to the forecast's counters, and encodes their answer.
     fn answer(&self, from: NodeId, question: Bytes) -> BoxFuture<'static, Bytes> {
         let running = self.settler.upgrade().zip(self.counters.upgrade());
         let now = Instant::now();
@@ -207,11 +212,13 @@ impl Answerer for PeerAnswerer {
         })
     }
 
+    /// Reports the shard's opportunities to the cluster as its number of reads.
     fn reads(&self, shard: ShardId) -> u64 {
         let Some(settler) = self.settler.upgrade() else { return 0 };
         settler.topology.shards.get(shard).map_or(0, |shard| shard.opportunities())
     }
 
+    /// Reports the steps of the shard's actors to the cluster as its number of tasks, which rebalancing adds to the writes.
     fn tasks(&self, shard: ShardId) -> u64 {
         let Some(settler) = self.settler.upgrade() else { return 0 };
         settler.topology.shards.get(shard).map_or(0, |shard| shard.steps())

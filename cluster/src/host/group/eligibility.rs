@@ -32,15 +32,18 @@ pub(crate) struct Eligibility {
 }
 
 impl Eligibility {
+    /// Looks up in the directory which membership of the group last excluded this node, if any did.
     pub(crate) fn new(node_id: NodeId, group: GroupId, directory: &Directory) -> Self {
         let removed_at = placed_elsewhere(node_id, group, directory).map_or(0, |replicas| replicas.membership_index);
         Self { node_id, removed_at }
     }
 
-    /// Whether the replica is eligible with the latest membership of its log.
+    /// Whether the replica may vote and stand for election, given the latest membership in its log. It may if this node was
+    /// never removed, or if that membership is newer than the removal.
     pub(crate) fn is_granted(self, members: &StoredMembership) -> bool {
         let latest = members.log_id().map_or(0, |id| id.index);
-        // A learner that is promoted next may be needed for a majority before it learns of its promotion.
+        // The removing membership is enough if it keeps this node as a learner. Once that learner is promoted, a majority
+        // may need its vote before it learns of the promotion.
         let is_learner = latest == self.removed_at && members.membership().get_node(&self.node_id).is_some();
         self.removed_at == 0 || latest > self.removed_at || is_learner
     }
@@ -61,8 +64,8 @@ pub(crate) async fn reject_former_leaders(
     log.save_vote(&Vote { leader_id, committed: false }).await
 }
 
-/// The directory's record of a group's replicas, unless it lists this node among them. A standby that has got its copy
-/// is listed, so it may vote as soon as its log names it as a voter.
+/// Returns the directory's record of a group's replicas if this node is not among them, and otherwise `None`. A standby
+/// replica is among them once it has its copy of the shard, so it may vote as soon as its log names it as a voter.
 fn placed_elsewhere(node_id: NodeId, group: GroupId, directory: &Directory) -> Option<&Replicas> {
     directory.replicas.get(&group.shard()?).filter(|replicas| !replicas.nodes.contains(&node_id))
 }

@@ -27,8 +27,9 @@ const GROUPS_PER_BATCH: u32 = 32;
 /// The number of moments within [`HEARTBEAT`] at which a batch may be sent.
 const PHASES: u32 = 4;
 
-/// The timer for a group's heartbeats. With openraft's own timers, each group would wake the process and write to the
-/// network by itself. Groups with the same `origin` do that together.
+/// Creates the timer for a group's heartbeats. All timers count from the same `origin`, so each batch of groups sends its
+/// heartbeats at the same moment. With openraft's own timers, each group would wake the process and write to the network
+/// alone.
 fn heartbeats(origin: Instant, group: GroupId) -> Interval {
     let phase = group.0 / GROUPS_PER_BATCH % PHASES;
     let mut timer = interval_at(origin + HEARTBEAT / PHASES * phase, HEARTBEAT);
@@ -69,7 +70,8 @@ struct Observed {
 }
 
 impl Follow {
-    /// Runs until the group stops. `applied_by` names the leader who wrote the last entry that this replica has applied.
+    /// Publishes each change of the group's leadership and triggers its heartbeats, until the group stops. An unexpected
+    /// stop fails the node. `applied_by` names the leader who wrote the last entry that this replica has applied.
     pub(crate) async fn run(self, mut applied_by: watch::Receiver<Option<LeaderId>>) {
         let mut server = self.raft.server_metrics();
         let mut heartbeats = heartbeats(self.gate.opened_at, self.group);
@@ -92,7 +94,7 @@ impl Follow {
             }
         }
         self.leaders.set_local(self.group, None);
-        // The state machine may have ended before openraft's core task, which says why it stopped only when it ends too.
+        // Wait for openraft's core task to end, because only then does it say why. The state machine may have ended earlier.
         while server.changed().await.is_ok() {}
         let running = self.raft.metrics().borrow_watched().running_state.clone();
         if let Some(why) = failure(running)
@@ -135,7 +137,7 @@ impl Follow {
         let now = Instant::now();
         match self.acknowledged().map(|at| at + LEASE) {
             Some(lease_end) if now < lease_end => Observed { leadership, check_at: Some(lease_end), ..no_leader },
-            // Without a quorum, this leader may have been replaced long ago.
+            // Report no leader, because without a quorum this node may have been replaced long ago.
             _ => Observed { check_at: Some(now + QUORUM_CHECK_EVERY), ..no_leader },
         }
     }

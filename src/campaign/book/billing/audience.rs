@@ -17,7 +17,8 @@ use crate::{
 };
 
 impl Book {
-    /// Counts the listener of a fact that gets this status. The caller must not have recorded the fact yet.
+    /// Adds the listener of a stream or a save to the campaign's audience. `status` is the status that the fact gets.
+    /// Call this before [`Book::record`], which may close the token's allowance and thereby remove a deleted campaign.
     #[inline]
     pub(super) fn count_listener(&mut self, token: &Token, outcome: &Outcome, fact: Fact, status: Status, now_ms: u64) {
         let Some(at) = token.at else { return };
@@ -41,13 +42,15 @@ fn deed(token: &Token, outcome: &Outcome, fact: Fact, status: Status) -> Option<
         Fact::Save => Deed::Saved,
         _ => return None,
     };
-    let counts = match status {
+    let is_audience = match status {
         Status::Billed | Status::BilledLate | Status::Unfunded | Status::Recorded | Status::Duplicate => true,
-        // A token that will never bill has no stream, but its listener may have skipped the track and then saved it.
+        // A token in the campaign's tail gets this status if the tail cannot store the outcome. Its listener still counts,
+        // except for a stream of a void token, which will never bill. A save counts even then, because the listener may
+        // have skipped the track and then saved it.
         Status::ClosedUnknown => {
             matches!(token.place, Place::Tail(_)) && (deed == Deed::Saved || token.fate != Fate::Void)
         }
         _ => false,
     };
-    if counts { Some(deed) } else { None }
+    if is_audience { Some(deed) } else { None }
 }

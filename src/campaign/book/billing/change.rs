@@ -24,7 +24,7 @@ pub(super) struct Change {
     pub(super) is_late: bool,
     /// How the recent plays of the track change.
     pub(super) play: Option<plays::Change>,
-    /// The count of streams for lift that rises by one.
+    /// Which of the lift's stream counts to increment: that of promoted tokens, or that of hold-outs.
     pub(super) lift_stream: Option<Count>,
     /// Whether the token's price counts as money that was spent on the lift.
     pub(super) lift_money: bool,
@@ -141,7 +141,7 @@ impl Change {
         }
     }
 
-    /// Raises the counters in `added`, and the credited money.
+    /// Increments each counter in `added`. If the change is a credit, it also adds the token's price to the credited money.
     #[inline]
     pub(super) fn count(&self, token: &Token, counters: &mut Counters) {
         for counter in self.added.iter() {
@@ -162,7 +162,8 @@ impl Change {
         Tally::of(self.billed_micros(token), &counters)
     }
 
-    /// Sets each counter in `taken_back` to `step(count, 1)`. A campaign subtracts the 1, and a list of changes adds it.
+    /// Sets each counter in `taken_back` to `step(count, 1)`. The caller passes a subtraction to lower a campaign's
+    /// counters, or an addition to count how much was taken back.
     #[inline]
     pub(super) fn take_back(&self, counters: &mut Counters, step: impl Fn(u64, u64) -> u64) {
         for counter in self.taken_back.iter() {
@@ -171,6 +172,7 @@ impl Change {
         }
     }
 
+    /// The money that the change bills, which is the token's price or 0.
     pub(super) fn billed_micros(&self, token: &Token) -> u64 {
         if matches!(self.money, Money::BillReserved | Money::BillFree) { token.price_micros } else { 0 }
     }

@@ -1,4 +1,8 @@
 //! Decides what a fact does to its token. These functions read no book and change nothing.
+//!
+//! A *fact* is one thing that a report says about a token, such as "streamed". A *note* is a kind of outcome that the book
+//! stores for a token, and the token's *marks* are its notes and the state of its money. Its *fate* says whether it is
+//! unused, billed, reversed or void, which means that it will never bill.
 
 use andante_machine::mutant;
 
@@ -17,7 +21,7 @@ use crate::{
     proto::{FeedEvent, Kind, Outcome, OutcomeStatus as Status},
 };
 
-/// The change that a fact causes. `Err` is no failure. It has the status of a fact that changes nothing.
+/// The change that a fact causes. `Err` is not a failure, but carries the status of a fact that changes nothing.
 type Decision = Result<Change, Status>;
 
 /// What a fact asks for, under the terms of its token.
@@ -59,7 +63,8 @@ pub(super) fn decide(
     rules: &Rules<'_>,
     can_fund: impl FnOnce() -> bool,
 ) -> Decision {
-    // If a reversal arrives before the play's report, the money is still reserved. The reversal then frees it below.
+    // A reversal has its own decision, unless it arrives before the play's report. The money is then still reserved, and the
+    // reversal frees it below as `Action::Finish`.
     let is_reserved = token.fate == Fate::Unused && matches!(token.place, Place::Open(_));
     if fact == Fact::Reversed && !is_reserved {
         return reversal(token);
@@ -68,9 +73,10 @@ pub(super) fn decide(
     let (marks, is_open) = match token.place {
         Place::Open(marks) => (marks, true),
         Place::Closed(marks) => (marks, false),
-        // A hold-out has no money, and its outcomes say nothing about the promotion.
+        // Ignore a hold-out in the tail. It has no money, and its outcomes say nothing about the promotion.
         Place::Tail(_) if outcome.hold_out => return Err(Status::ClosedUnknown),
         Place::Tail(_) => {
+            // The tail can store some kinds of outcomes that do not bill. Everything else follows the rules for late plays.
             let is_remembered = matches!(action, Action::Note(note) if Note::REMEMBERED.contains(&note));
             if is_remembered && rules.follows_late_reports {
                 return late_note(token, outcome, action, rules);
@@ -84,6 +90,7 @@ pub(super) fn decide(
         // A deleted campaign repeats its earlier answers, and records nothing new.
         return Err(unchanged.unwrap_or(Status::UnknownCampaign));
     }
+    // If the allowance has closed before the token was billed or released, the token may still use its late window.
     let moves_money = matches!(action, Action::Bill(_) | Action::Release | Action::Finish);
     if !is_open && moves_money && marks.state == TokenState::Outstanding && may_be_late(token, outcome) {
         return late(token, outcome, action, rules, can_fund);
@@ -108,7 +115,9 @@ pub(super) fn decide(
     }
 }
 
-/// Applies the token's terms to a fact. Returns `None` for a kind of outcome that callers cannot report.
+/// Translates a fact into the action that it asks for under the token's terms. For example, a stream bills only if it is
+/// long enough, the campaign pays for streams, and the token is no hold-out. Returns `None` for a kind that callers cannot
+/// report.
 fn action(token: &Token, outcome: &Outcome, fact: Fact) -> Option<Action> {
     let note = match fact {
         Fact::Impression => Note::Impression,
@@ -153,7 +162,8 @@ fn status_if_unchanged(marks: Marks, is_open: bool, action: Action, was_stream: 
     }
 }
 
-/// The change for a new fact that has come in time.
+/// Builds the change for a new fact that has come in time. It bills the token from its reserved money, records an outcome
+/// that does not bill, or frees the token's money.
 #[inline]
 fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Change {
     let mut change;
@@ -189,10 +199,10 @@ fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rule
     change
 }
 
-/// Counts a new kind of outcome for the lift, for the campaign and for the track.
+/// Adds to `change` what a token's new note counts for: the lift, the campaign's counters and the plays of the track.
 #[inline]
 fn count_note(change: &mut Change, token: &Token, marks: Marks, outcome: &Outcome, note: Note, rules: &Rules<'_>) {
-    // With `measures_late`, `Book::count_stream` has already counted the stream.
+    // Count a measured stream for lift, except with `measures_late`, where `Book::count_stream` has already counted it.
     if note == Note::Stream && outcome.measured && !outcome.measures_late {
         change.lift_stream = Some(if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams });
     }
@@ -200,7 +210,7 @@ fn count_note(change: &mut Change, token: &Token, marks: Marks, outcome: &Outcom
     if outcome.hold_out {
         return;
     }
-    // A stream outweighs a skip of the same play, whichever of them is reported first.
+    // Do not count a skip or a short stream of a play that already counts as a stream. The stream outweighs both.
     if rules.one_play && NEGATIVE_NOTES.contains(&note) && is_stream(marks, token.billable) {
         return;
     }
@@ -224,7 +234,8 @@ fn take_back_outweighed(change: &mut Change, marks: Marks, note: Note, rules: &R
     }
 }
 
-/// What a newly counted note says about the track. A play that is reported as both short and skipped counts once.
+/// Returns how a new note changes the track's counts of streams, skips and saves, if it does. A short stream counts as a
+/// skip, so a play that is reported as both counts once.
 fn play(marks: Marks, note: Note) -> Option<plays::Change> {
     let was_skipped = marks.is_skipped();
     match note {
@@ -237,7 +248,8 @@ fn play(marks: Marks, note: Note) -> Option<plays::Change> {
     }
 }
 
-/// What the campaign's frequency cap learns from a new fact. The cap counts a play at the play's first outcome.
+/// Decides whether a new fact counts the token as played or as not played for the campaign's frequency cap. Returns `None`
+/// if the cap does not change. A play is counted once, at its first outcome.
 fn cap_count(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Option<CapCount> {
     if !token.has_frequency_cap || outcome.lacks_listener() {
         return None;
@@ -253,7 +265,8 @@ fn cap_count(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rul
     if rules.counts_listeners && !marks.is_played() { Some(CapCount::Played) } else { None }
 }
 
-/// The decision for a token in its late window. It bills from free money, because its allowance has closed.
+/// Decides what a fact does to a token in its late window. The token's allowance has closed, so a play bills from free
+/// money. If `can_fund` finds too little of it, the play is recorded as unfunded and the token will never bill.
 #[cold]
 fn late(
     token: &Token,
@@ -294,7 +307,7 @@ fn late(
         change.added.push(Counter::Unfunded);
         change.row = Some((FeedEvent::Unfunded, Some(note)));
     }
-    // The track was played late, whether or not its owner pays for that.
+    // Count the play for the estimate of late plays and for its track, even if it is unfunded, because it has happened.
     change.teaches_lateness = true;
     if rules.follows_late_reports && outcome.track != 0 {
         change.play = play(marks, note);
@@ -302,8 +315,8 @@ fn late(
     Ok(change)
 }
 
-/// The decision for an outcome that does not bill, if its token is in a tail. It counts like a punctual one, except
-/// for the frequency cap and the lift, which ignore it.
+/// Decides what an outcome that does not bill, such as a skip, does to a token in the campaign's tail. The outcome is
+/// recorded as if it had come in time, but changes neither the frequency cap nor the lift.
 #[cold]
 fn late_note(token: &Token, outcome: &Outcome, action: Action, rules: &Rules<'_>) -> Decision {
     let marks = token.marks(outcome);
@@ -316,7 +329,8 @@ fn late_note(token: &Token, outcome: &Outcome, action: Action, rules: &Rules<'_>
     Ok(Change { is_late: true, lift_stream: None, lift_money: false, cap: None, ..change })
 }
 
-/// The decision for the reversal of a token that has no reserved money.
+/// Decides what a reversal does to a token that has no reserved money. A billed token is credited once, and an unused one
+/// becomes void.
 #[cold]
 fn reversal(token: &Token) -> Decision {
     let mut credit = Change {
@@ -335,7 +349,7 @@ fn reversal(token: &Token) -> Decision {
     }
 }
 
-/// The change that gives a new fate to a token without reserved money.
+/// Builds a change that only sets the fate of a token without reserved money. The caller adds any other effects.
 fn new_fate(status: Status, fate: Fate) -> Change {
     Change { mark: Some(Mark::Fate(fate)), is_late: true, ..Change::new(status) }
 }

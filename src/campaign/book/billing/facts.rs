@@ -33,6 +33,8 @@ pub(super) struct Facts {
 }
 
 impl Facts {
+    /// Splits an outcome into its facts. For example, a last report of a skip after 40 seconds states the skip, a stream of
+    /// 40 seconds, that the track was started, and that the play is over.
     #[inline]
     pub(super) fn of(outcome: &Outcome) -> Self {
         let event = match outcome.kind() {

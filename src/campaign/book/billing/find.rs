@@ -112,6 +112,8 @@ impl Book {
         in_allowance(allowance, outcome, deletion.billable, deletion.min_stream_ms)
     }
 
+    /// Looks for a token whose allowance is no longer among the open or closed ones of the campaign at position `at`. The
+    /// campaign's tail still has the token until its late window ends.
     #[cold]
     fn find_in_tail(&self, at: u32, outcome: &Outcome) -> Result<Token, Missing> {
         let state = self.state(at);
@@ -158,11 +160,12 @@ impl Book {
         state.left_micros_on(token.day, cap_micros, settled_micros) >= token.price_micros
     }
 
-    /// The owner who is billed or credited for a token of this allowance. The campaign may have changed hands since the
-    /// grant. `None` stands for its present owner.
+    /// Returns the owner who is billed or credited for a token of allowance `number`, or `None` for the campaign's present
+    /// owner. The two differ if the campaign has changed hands since the grant.
     #[inline]
     pub(super) fn other_owner(&self, at: u32, token: &Token, number: u32, is_credit: bool) -> Option<String> {
         let state = self.state(at);
+        // An old allowance has no recorded payer, so a credit goes to the owner whom the history shows as billed.
         if is_credit && !state.knows_payer(number) {
             return Some(self.billed_owner(at, token));
         }

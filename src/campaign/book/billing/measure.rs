@@ -9,10 +9,11 @@ use crate::{
 };
 
 impl Book {
-    /// Counts a token as a placement, unless that was done before. Returns whether it was counted now.
+    /// Counts a token for lift as a placement or a hold-out, unless that was done before. Returns whether it was counted
+    /// now.
     ///
-    /// The placement also counts for the frequency cap, even if it is later reported as unused. Hold-outs get no such
-    /// reports, so promoted listeners would otherwise get more chances to play the track.
+    /// If its allowance has `caps_claims`, the token also counts for the frequency cap now, even if it is later reported as
+    /// unused. Hold-outs get no such reports, so promoted listeners would otherwise get more chances to play the track.
     pub(super) fn count_placement(&mut self, outcome: &Outcome, rules: &Rules<'_>) -> bool {
         let Outcome { number, sequence, hold_out, has_biased_history, .. } = *outcome;
         let now_ms = rules.now_ms;

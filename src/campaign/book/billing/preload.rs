@@ -20,7 +20,8 @@ use crate::{
 pub(super) const OUTCOMES_AT_ONCE: usize = 16;
 
 impl Book {
-    /// Reads what the first [`OUTCOMES_AT_ONCE`] of these outcomes will change. It changes nothing.
+    /// Loads the memory that the first [`OUTCOMES_AT_ONCE`] of these outcomes will change into the processor's cache, by
+    /// reading it. This only speeds up their billing, and changes nothing.
     pub(super) fn preload(&self, outcomes: &[Outcome]) {
         if outcomes.len() < 2 {
             return;

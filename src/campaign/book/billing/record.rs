@@ -22,10 +22,11 @@ use crate::{
 };
 
 impl Book {
-    /// Records a punctual, late or reversed play. If it bills or credits money, the amount is appended to `amounts`.
+    /// Enters a decided change in the campaign, its history, the lift, the feed, the frequency cap and the token. If the
+    /// change bills or credits money, the amount is appended to `amounts`.
     ///
-    /// The campaign changes first, because the history and the feed read its totals. Closing an allowance may remove a
-    /// deleted campaign, so it comes last.
+    /// The campaign changes first, because the history and the feed read its totals. The token is marked last, because that
+    /// may close its allowance and thereby remove a deleted campaign.
     #[inline]
     pub(super) fn record(
         &mut self,
@@ -39,7 +40,7 @@ impl Book {
         let is_open = matches!(token.place, Place::Open(_));
         let uses_reserve = matches!(change.money, Money::BillReserved | Money::Release);
         assert!(is_open || !uses_reserve, "only an open allowance has reserved money");
-        // The caller pairs the amounts of the reply with these statuses.
+        // The reply must have an amount for exactly these statuses, because its reader pairs them by their order.
         let has_amount = matches!(change.status, Status::Billed | Status::BilledLate | Status::Reversed);
         let is_charged = matches!(change.money, Money::BillReserved | Money::BillFree | Money::Credit);
         assert_eq!(has_amount, is_charged, "the status says whether money was billed or credited");
@@ -49,6 +50,7 @@ impl Book {
         let owner = self.other_owner(at, token, outcome.number, is_credit);
         self.change_money(at, |state| {
             if has_amount {
+                // A campaign whose budget is a number of plays bills no money, so its amount is 0.
                 amounts.push(if state.spec.counts_plays { 0 } else { token.price_micros });
             }
             change_campaign(state, token, outcome, change, rules);
@@ -83,7 +85,7 @@ impl Book {
         }
         let was_awaited_late = token.has_late_window && token.fate == Fate::Unused && !is_open;
         if was_awaited_late {
-            // Once the token's fate is decided, the campaign need not keep money for its late play.
+            // Once the token's fate is decided, take its price out of the money that the campaign keeps for late plays.
             if matches!(change.mark, Some(Mark::Fate(_))) {
                 self.change_cut_reserves(at, outcome.number, -token.price_micros.cast_signed());
             }
@@ -94,8 +96,8 @@ impl Book {
         self.mark_token(at, &mut token.place, outcome, change.mark);
     }
 
-    /// Counts a report for an unused token in its late window. From these counts, the shard estimates how many tokens
-    /// without a report will still bill.
+    /// Counts a report for a silent token in its late window as played or as dropped, which means that it will not bill.
+    /// From these counts, the shard estimates how many of the other silent tokens will still bill.
     #[cold]
     fn end_silence(&mut self, token: &Token, outcome: &Outcome, change: &Change, now_ms: u64) {
         let Some(silences) = &mut self.silences else { return };
@@ -116,7 +118,8 @@ impl Book {
         self.changes.meta = true;
     }
 
-    /// Stores the token's mark, and closes its allowance if no token is left that could bill.
+    /// Stores the change's mark with the token, in its allowance or in the campaign's tail. An open allowance is closed if
+    /// no token is left that could bill. `self.mark` only flags the campaign's ledger as changed, so that it is saved.
     #[inline]
     fn mark_token(&mut self, at: u32, place: &mut Place, outcome: &Outcome, mark: Option<Mark>) {
         let Outcome { number, sequence, .. } = *outcome;
@@ -159,7 +162,7 @@ impl Book {
     }
 }
 
-/// Changes the ledger, the counters and the plays of the track.
+/// Applies a change to the campaign's ledger, its counters and the recent plays of the outcome's track.
 #[inline]
 fn change_campaign(state: &mut CampaignState, token: &Token, outcome: &Outcome, change: &Change, rules: &Rules<'_>) {
     match change.money {
@@ -177,6 +180,7 @@ fn change_campaign(state: &mut CampaignState, token: &Token, outcome: &Outcome, 
 }
 
 impl Mark {
+    /// Writes this mark into an allowance, for the token with this sequence number.
     #[inline]
     fn store(self, allowance: &mut Allowance, sequence: u32) {
         match self {
@@ -189,6 +193,8 @@ impl Mark {
     }
 }
 
+/// Builds the entry that adds `tally` to the campaign's history. It belongs to the hour and the day in which the token was
+/// issued. A late entry also names the hour in which it has arrived.
 #[inline]
 fn history_entry<'a>(token: &Token, outcome: &Outcome, tally: Tally, is_late: bool, rules: &Rules<'a>) -> Entry<'a> {
     Entry {

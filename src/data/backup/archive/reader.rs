@@ -27,7 +27,9 @@ pub(crate) struct ArchiveReader {
 }
 
 impl ArchiveReader {
-    /// Verifies the files that continue the backup in `dir`. There are none unless it is the last backup of an archive.
+    /// Finds and verifies the archive's files that continue the backup in `dir`. There are none unless it is the last backup
+    /// of an archive. A damaged last file is left out and named in `torn_file`. Any other damaged or missing file is an
+    /// error.
     pub(crate) fn open(dir: &Path, manifest: &Manifest) -> Result<Self, BackupError> {
         let mut cluster = Manifest::read_cluster_records(dir)?;
         cluster.complete_ms = manifest.begun_ms;
@@ -53,14 +55,15 @@ impl ArchiveReader {
         Ok(reader)
     }
 
-    /// Checks the next file, and takes from it what is newer about the cluster's directory.
+    /// Checks the archive's next file and adds it to the list. If the file has newer records of the cluster's directory,
+    /// they replace the present ones.
     fn add(&mut self, path: PathBuf, file: &[u8], shards: usize) -> Result<(), String> {
         let layout = Layout::of(file)?;
         let cluster: v1::ReadClusterRecordsResponse = decode(&file[layout.cluster])?;
         if cluster.cluster_id != self.cluster.cluster_id || layout.shards.len() != shards {
             return Err("the file belongs to another cluster".into());
         }
-        // A backup reads the cluster's directory last, so its records can be newer than those of the archive's first files.
+        // Compare the revisions, because a backup reads the directory last and can be newer than the archive's first files.
         if cluster.records.is_some() && cluster.revision > self.cluster.revision {
             self.cluster.records = cluster.records;
             self.cluster.revision = cluster.revision;
@@ -76,7 +79,7 @@ impl ArchiveReader {
         self.files.len() as u64
     }
 
-    /// Applies a shard's parts of all files.
+    /// Reads one shard's part of each file, in order, and applies its commands to the book in `replay`.
     pub(crate) fn replay(&self, shard: u32, replay: &mut Replay) -> Result<(), BackupError> {
         for (path, ranges) in &self.files {
             let broken = |why: String| BackupError::Damaged(vec![format!("{}: shard {shard}: {why}", path.display())]);
@@ -100,6 +103,7 @@ fn last_number(folder: &Path) -> io::Result<Option<u64>> {
     Ok(last)
 }
 
+/// Builds the error for a damaged or missing file of the archive. It tells the operator how to restore what came before.
 fn damaged(link: &ArchiveLink, number: u64, why: &str) -> BackupError {
     BackupError::Damaged(vec![format!(
         "{}/{}: {why}. To restore only what came before it, move all files with higher numbers out of that folder",

@@ -38,7 +38,7 @@ impl Replay {
         Ok(Self { book, index, complete_ms: begun_ms })
     }
 
-    /// Applies the shard's part of the next segment. Commands that the snapshot already has are skipped.
+    /// Applies the shard's commands from the archive's next file. Commands that the snapshot already has are skipped.
     ///
     /// # Errors
     /// Entries are missing before the part, or this program does not know one of its commands.
@@ -70,7 +70,7 @@ impl Replay {
         self.complete_ms
     }
 
-    /// Ends the replay.
+    /// Ends the replay, and returns the book as the entries for a restore.
     ///
     /// # Errors
     /// The shard was itself being restored when its log ended.
@@ -88,7 +88,8 @@ impl ShardEntries {
         self.0.campaigns(EntryForm::WithTokens).map(|campaign| campaign.encode_to_vec())
     }
 
-    /// All other entries. Send them as final ledgers, after the campaigns.
+    /// The encoded entries other than campaigns, such as final ledgers, accounts and tails. Send them after the campaigns,
+    /// in the request's field `final_ledgers`.
     pub fn others(&self) -> impl Iterator<Item = Vec<u8>> {
         backup_records::entries_of_shard(&self.0).chain(backup_records::entries_of_tails(&self.0))
     }

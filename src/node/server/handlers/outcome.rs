@@ -15,6 +15,7 @@ pub(crate) struct OutcomeHandler(pub(crate) Arc<Api>);
 
 #[grpc_service]
 impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
+    /// Validates and admits a report, and lets the router apply its events. The reply has one result for each event.
     async fn report(&self, request: Request<v1::ReportRequest>) -> Result<Response<v1::ReportResponse>, Status> {
         let api = &*self.0;
         let (metadata, _, request) = request.into_parts();
@@ -32,6 +33,7 @@ impl v1::outcome_service_server::OutcomeService for OutcomeHandler {
         .await
     }
 
+    /// Validates and admits a reversal, and lets the router take back its plays in the caller's name.
     async fn reverse(&self, request: Request<v1::ReverseRequest>) -> Result<Response<v1::ReverseResponse>, Status> {
         let api = &*self.0;
         let (metadata, extensions, request) = request.into_parts();
