@@ -54,15 +54,15 @@ pub struct Auction {
     /// What all bids have in common.
     pub context: BidContext,
     protects_rivals: bool,
-    /// Whether a candidate that is out of a campaign's reach gets no bid. Its cell then counts only a sample of them,
-    /// and its decision may not be the first reason that applies. It must be off for a dry run and for an explained
-    /// request.
+    /// Whether to skip the bid for a candidate that needs more than the campaign's boost cap. That saves work, but the
+    /// cell counts only a sample of such candidates, and the reported reason may not be the first one that applies. It
+    /// must therefore be off for a dry run and for an explained request.
     pub passes_out_of_reach: bool,
     /// The bids of this node's cells, also those that cannot win.
     cell_bids: Vec<CellBid>,
     /// The bids that can win the round of the paid campaigns, from any node.
     pub paid: Vec<Bid>,
-    /// The same for the round of the opt-ins.
+    /// The bids that can win the round of the opt-ins, from any node.
     pub opt_ins: Vec<Bid>,
     /// The campaigns of those bids that have a frequency cap, each with the room that it had before this slate.
     cap_rooms: Vec<(u64, u32)>,
@@ -111,9 +111,9 @@ impl Auction {
         Self { context, protects_rivals, ..Self::default() }
     }
 
-    /// An empty auction on the same terms, in which a campaign bids for a candidate whatever its relevance. A boost must
-    /// still exceed the minimum [`need`]. Otherwise the ceiling and pacing could not stop a model that promotes a track
-    /// for any score above 0.
+    /// Returns an empty auction with the same ceiling and a cutoff of 0, so that campaigns bid for a candidate whatever its
+    /// relevance. A boost must still exceed the minimum [`need`]. Otherwise the ceiling and pacing could not stop a ranker's
+    /// model that promotes a track for any score above 0.
     #[must_use]
     pub fn without_cutoff(&self) -> Self {
         let context = BidContext { cutoff: 0.0, ..self.context };
@@ -201,8 +201,8 @@ impl Auction {
         self.cap_rooms.iter().find(|(key, _)| *key == campaign).map(|(_, room)| *room as usize)
     }
 
-    /// Takes the campaigns of refused winners out of the next contest, apart from their bids that have a token. Before
-    /// the last contest, all bids without a token leave.
+    /// Prepares the next contest by removing the bids of the `refused` campaigns, except bids that already have a token.
+    /// After `CONTESTS_MAX` repetitions it removes all bids without a token, so that the next contest is the last one.
     pub fn exclude(&mut self, refused: impl IntoIterator<Item = Refused>, has_token: impl Fn(&Bid) -> bool) {
         for Refused { campaign, is_capped } in refused {
             let refusal = if is_capped { Refusal::CAPPED } else { Refusal::uncounted(DecisionReason::NoAllowance) };
@@ -214,6 +214,7 @@ impl Auction {
         }
     }
 
+    /// Removes the bids that `leaves` selects from both rounds, and records `refusal` as their reason.
     fn take_out(&mut self, leaves: impl Fn(&Bid) -> bool, refusal: Refusal) {
         for bids in [&mut self.paid, &mut self.opt_ins] {
             for bid in bids.extract_if(.., |bid| leaves(bid)) {

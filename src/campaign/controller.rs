@@ -52,7 +52,7 @@ const CHECKPOINT_EVERY_MS: u64 = 30_000;
 const FIRST_CHECKPOINT_MS: u64 = 1_000;
 /// With fewer new opportunities than this, a checkpoint waits for [`CHECKPOINT_MAX_MS`].
 const CHECKPOINT_OPPORTUNITIES: u64 = 100;
-/// The same limit for a campaign's first checkpoint.
+/// With fewer opportunities than this, a campaign's first checkpoint waits for [`CHECKPOINT_MAX_MS`].
 const FIRST_CHECKPOINT_OPPORTUNITIES: u64 = FIRST_STEP_THRESHOLD;
 /// Both limits are multiplied by the days of the flight, up to this many. A long flight loses little by relearning, and
 /// the checkpoints of many quiet campaigns are a large part of a node's work.
@@ -62,7 +62,7 @@ const CHECKPOINT_MAX_MS: u64 = 900_000;
 /// After an opportunity, the next one is expected for this many times the usual gap between two. During that time a
 /// campaign with rare traffic keeps its actor and a standby allowance.
 const EXPECTED_GAPS: f64 = 10.0;
-/// Upper limit of that time.
+/// The longest time for which the next opportunity is expected.
 const EXPECTED_MAX_MS: u64 = DAY_MS;
 /// Size limit of a standby allowance, so that a large budget is not reserved for a few candidates.
 const STANDBY_TOKENS: u32 = 20;
@@ -77,10 +77,10 @@ const STATUS_EVERY_MS: u64 = 1_000;
 pub struct StepTime {
     /// The leader's clock.
     pub now_ms: u64,
-    /// The book's time. The book checks a grant against the later of the two.
+    /// The book's time. The book checks a grant against the later of this time and `now_ms`.
     pub shard_time_ms: u64,
-    /// The day of the later of the two, or the first day of a flight that has not begun. It is `None` for a campaign
-    /// that has neither a daily cap nor a time zone.
+    /// The day that contains the later of `now_ms` and `shard_time_ms`, or the first day of a flight that has not begun.
+    /// It is `None` for a campaign that has neither a daily cap nor a time zone.
     pub today: Option<Today>,
 }
 
@@ -125,12 +125,15 @@ pub struct Decision {
     pub qualities: Option<Qualities>,
     /// How the leader's cell answers other nodes until the next step.
     pub guidance: Guidance,
-    /// Whether the leader's cell must seal its allowance and return the unissued tokens.
+    /// Whether the leader's cell must stop issuing from its allowance, and give back the unissued tokens.
     pub seal: bool,
     /// The grants to propose in one entry. Their numbers are consecutive, and the leader's own grant comes first.
     pub grants: Vec<Grant>,
-    /// If the daily cap leaves nothing for another grant, this is when the next day begins. It can also be
-    /// [`AWAITS_LATE_PLAYS`], and is 0 otherwise.
+    /// Until when no grant can come although the ledger may have free money. It has one of three values:
+    ///
+    /// - The end of the day in UTC milliseconds, if the daily cap leaves nothing for another token.
+    /// - [`AWAITS_LATE_PLAYS`], if the rest of the budget is kept for expected late plays.
+    /// - 0, if neither limit applies.
     pub capped_until_ms: u64,
     /// The pacing state to store in the book.
     pub checkpoint: Option<Checkpoint>,
@@ -266,9 +269,10 @@ impl Controller {
 
         let usable = seen.allowance.filter(|allowance| now_ms <= allowance.issue_until_ms && !allowance.is_sealed);
         let rest = self.plan_rest(time, campaign, seen, usable);
-        if rest.awaits_holds {
-            // What becomes of those tokens must reach the actor's last checkpoint, even if no traffic follows.
-            self.unsaved = self.unsaved.max(1);
+        if rest.awaits_holds && self.unsaved == 0 {
+            // The actor stays to learn whether the tokens on hold will bill. Mark the state as unsaved, so that
+            // `final_checkpoint` stores what it learns even if no further traffic comes.
+            self.unsaved = 1;
         }
 
         let has_demand = traffic.has_demand() || seen.claim_waits;
@@ -299,8 +303,9 @@ impl Controller {
         }
     }
 
-    /// Decides what the actor does if no further traffic comes. `usable` is the leader's allowance, if it can still issue
-    /// tokens.
+    /// Decides when the actor wakes up without further traffic, and whether it can end. It stays while it has an allowance,
+    /// expects traffic, or has yet to learn from tokens on hold. `usable` is the leader's allowance, if that can still
+    /// issue tokens.
     fn plan_rest(
         &self,
         time: StepTime,
@@ -322,7 +327,8 @@ impl Controller {
         Rest { wake_ms: idle_at_ms.min(next_reading_ms), is_idle: is_quiet, awaits_holds: false }
     }
 
-    /// Whether the pacer has yet to learn from issued tokens at the end of their hold time.
+    /// Whether a running campaign has issued tokens whose hold time ends after the pacer's latest reading of the book. The
+    /// pacer has yet to learn whether those tokens bill.
     fn has_unread_tokens(&self, now_ms: u64, campaign: &CampaignState, seen: &Observation) -> bool {
         if !campaign.is_eligible(now_ms) {
             return false;
@@ -347,7 +353,9 @@ impl Controller {
         if self.unsaved > 0 { Some(self.checkpoint(now_ms)) } else { None }
     }
 
-    /// The value of [`Decision::capped_until_ms`]. It tells the cells that no grant can come although money is free.
+    /// Returns until when no grant can come although money may be free, so that the cells do not wait for one. The result
+    /// is the end of the day if the daily cap is reached, [`AWAITS_LATE_PLAYS`] if the free money is kept for late plays,
+    /// and otherwise 0.
     fn capped_until_ms(&self, time: StepTime, campaign: &CampaignState) -> u64 {
         let price_micros = campaign.spec.price_micros;
         let grantable = Grantable::new(&self.pacer, campaign, time.today);
@@ -371,7 +379,7 @@ impl Controller {
             self.last_traffic_ms = now_ms;
         }
         if Grantable::new(&self.pacer, campaign, time.today).micros() < campaign.spec.price_micros {
-            // A cell only knows that it had no token. The ledger shows why.
+            // Attribute the losses for lack of a token to the lack of money. A cell cannot tell the two causes apart.
             traffic.lost[LostReason::NothingFree] = std::mem::take(&mut traffic.lost[LostReason::NoAllowance]);
         }
         traffic
@@ -406,13 +414,13 @@ impl Controller {
         let expired = if has_expired { self.expired(campaign) } else { Expired::default() };
         self.closed_until_ms = time.shard_time_ms;
         if now_ms < campaign.spec.start_ms {
-            // The pacer must not mistake the silence before the flight for low traffic.
+            // Do not step the pacer before the flight. It would mistake the time without requests for low traffic.
             return self.pacer.weights();
         }
 
         let released = after.released.saturating_sub(before.released);
         let unbilled = self.count_unbilled(released + expired.skipped + expired.silent, skipped(campaign));
-        // A late play is left out. It has counted already, with the chance that it had when its token expired.
+        // Leave out late plays. When their tokens expired, the pacer already counted each with its chance to bill late.
         let billed = after.billed_in_time().saturating_sub(before.billed_in_time());
         let awaited = expired.silent.min(unbilled) as f64 * seen.silence.late_chance;
         let input = StepInput { now_ms, billed, unbilled, awaited, ..traffic };
@@ -439,8 +447,9 @@ impl Controller {
 
     /// Counts the issued tokens that have expired since the previous step.
     ///
-    /// Running processes have returned their unissued tokens before the closing. An allowance of a lost process closes
-    /// with all its tokens, whether they were issued or not, so only its skipped tokens count.
+    /// Unreported tokens count only if their holder still runs, because such a holder has given back its unissued tokens
+    /// before the closing. For a lost holder the book cannot tell issued tokens from unissued ones, so only its skipped
+    /// tokens count.
     fn expired(&self, campaign: &CampaignState) -> Expired {
         let mut expired = Expired::default();
         for allowance in campaign.closed.values() {
@@ -478,8 +487,8 @@ impl Controller {
         grants
     }
 
-    /// The grant for the leader's own cell. It needs one for current traffic, for the start of the flight, or as a
-    /// standby for rare traffic.
+    /// Returns the grant that the leader's own cell needs now, if any. The cell needs one for current traffic or for the
+    /// start of the flight. While rare traffic is still expected, it gets a small *standby* allowance.
     fn own_grant(&self, time: StepTime, book_now_ms: u64, campaign: &CampaignState, need: Need) -> Option<Grant> {
         let start_ms = campaign.spec.start_ms;
         let starts_soon = book_now_ms < start_ms && campaign.is_eligible_within(book_now_ms, GRANT_AHEAD_MS);
@@ -498,7 +507,8 @@ impl Controller {
         Some(if is_standby { Grant { n: grant.n.min(STANDBY_TOKENS), ..grant } } else { grant })
     }
 
-    /// Until when the leader expects to hear of the next opportunity.
+    /// The time until which the actor still expects another opportunity. After the latest traffic, it allows for several
+    /// usual gaps between opportunities, and for the time by which followers may delay their reports.
     fn expected_until_ms(&self, now_ms: u64, campaign: &CampaignState) -> u64 {
         let gap_ms = self.pacer.usual_ms_between_opportunities().unwrap_or(0.0);
         let unreported_ms = if self.sharing.nodes() > 1 { self.quiet_ms(now_ms, campaign) } else { 0 };
@@ -513,6 +523,8 @@ impl Controller {
         schedule::quiet_ms(end_ms.saturating_sub(start_ms), self.sharing.nodes(), steady_ms)
     }
 
+    /// Whether enough time has passed since the latest checkpoint. The interval is short once many opportunities are
+    /// unsaved, and long otherwise, so that quiet campaigns write few log entries.
     fn is_checkpoint_due(&self, now_ms: u64, campaign: &CampaignState) -> bool {
         let enough = if campaign.control.is_some() { CHECKPOINT_OPPORTUNITIES } else { FIRST_CHECKPOINT_OPPORTUNITIES };
         let days = (campaign.spec.end_ms.saturating_sub(campaign.spec.start_ms) / DAY_MS).clamp(1, CHECKPOINT_DAYS_MAX);
@@ -520,6 +532,7 @@ impl Controller {
         now_ms >= self.last_checkpoint_ms + interval_ms
     }
 
+    /// Returns the pacing state to store in the book, and marks it as saved.
     fn checkpoint(&mut self, now_ms: u64) -> Checkpoint {
         self.last_checkpoint_ms = now_ms;
         self.unsaved = 0;
@@ -532,6 +545,8 @@ impl Controller {
         }
     }
 
+    /// Returns the pacing figures for operators. It also adds the time since the previous status to the campaign's
+    /// hindrances.
     fn status(&mut self, now_ms: u64, campaign: &CampaignState) -> PacingStatus {
         let diagnosis = self.pacer.diagnose(&self.counters);
         PacingStatus {
@@ -547,8 +562,10 @@ impl Controller {
     }
 }
 
-/// When an actor without traffic must step, if its allowance ends at `ends_ms`. That is well within the hold time, so
-/// the unissued tokens are returned before the allowance closes.
+/// When an actor without traffic must step to give back the unissued tokens of an allowance that ends at `ends_ms`.
+///
+/// That is normally `ends_ms`. The allowances of campaigns with a daily cap all end at midnight, so their steps are spread
+/// out. The delay is at most half of the hold time, so the step still comes before the allowance closes.
 fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 {
     let is_midnight = campaign.spec.daily_cap_micros > 0 && today.is_some_and(|today| today.day.ends_ms == ends_ms);
     if !is_midnight {
@@ -559,8 +576,9 @@ fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 
     ends_ms + (campaign.key >> 32) % spread_ms
 }
 
-/// The candidates of a step that are a reason for a checkpoint. A campaign that loses all of them before they become
-/// opportunities needs checkpoints too, because they keep its hindrances and its protection credit.
+/// Counts the candidates of a step that bring the next checkpoint nearer. These are the step's opportunities. A step
+/// without any counts its lost, spared and displaced candidates instead, because checkpoints also store hindrances and
+/// protection credit.
 fn saved_candidates(traffic: &StepInput) -> u64 {
     if traffic.opportunities > 0 {
         return traffic.opportunities;

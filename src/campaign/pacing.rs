@@ -157,14 +157,15 @@ impl Settings {
         book::plan::starts_ms(self.plan_from_ms, self.start_ms, self.end_ms)
     }
 
-    /// The money that the plan spends from then on. It is the rest of the budget, unless the daily cap allows less.
+    /// The money that the plan spends from its start. It is the rest of the budget, unless the daily cap allows less.
     pub fn plan_micros(&self) -> u64 {
         let rest_micros = self.goal.amount().saturating_sub(self.plan_from_micros);
         book::plan::micros(rest_micros, self.daily_cap_micros, self.end_ms - self.plan_starts_ms())
     }
 
-    /// What should be billed by `now_ms`: what was spent at the latest change, and the money of the plan, spread over
-    /// the rest of the flight as its traffic is. It is 0 for an opt-in.
+    /// What should be billed by `now_ms`. That is the money settled when the plan started, plus a part of the plan's money.
+    /// The part is the share of the expected traffic, from the plan's start to the flight's end, that has passed. It is 0
+    /// for an opt-in.
     pub fn planned_micros(&self, shape: &Shape, now_ms: u64) -> u64 {
         if self.goal == Goal::OptIn {
             return 0;
@@ -188,7 +189,8 @@ impl Settings {
         self.end_ms.saturating_sub(now_ms.max(self.start_ms))
     }
 
-    /// How long a token's money is reserved at most, on average over an allowance's life, without the skew margin.
+    /// How long the money of an unreported token stays reserved on average: half of its allowance's life, plus the hold
+    /// time. The skew margin is left out.
     fn escrow_ms(&self, life_ms: u64) -> u64 {
         life_ms / 2 + self.hold_ms
     }
@@ -203,6 +205,7 @@ struct Means {
 }
 
 impl Means {
+    /// Adds opportunities to the sums. Beyond [`MEANS_MEMORY`] opportunities, it scales all sums down so that old ones fade.
     fn observe(&mut self, count: f64, value_sum: f64, price_sum_micros: f64) {
         let total = self.count + count;
         let keep = if total > MEANS_MEMORY { MEANS_MEMORY / total } else { 1.0 };
@@ -222,12 +225,14 @@ struct Contests {
 }
 
 impl Contests {
+    /// Adds won and lost contests, and lets the earlier ones fade by their number.
     fn observe(&mut self, won: u64, lost: u64) {
         let keep = (-((won + lost) as f64) / CONTESTS_MEMORY).exp();
         self.won = self.won * keep + won as f64;
         self.accepted = self.accepted * keep + (won + lost) as f64;
     }
 
+    /// The share of the contests that the campaign wins. It starts at 1, and never falls below [`LEAST_WON`].
     fn share(self) -> f64 {
         ((self.won + CONTESTS_PRIOR) / (self.accepted + CONTESTS_PRIOR)).max(LEAST_WON)
     }
@@ -300,7 +305,8 @@ impl Pacer {
         }
     }
 
-    /// Applies new settings; what was learned stays.
+    /// Applies new settings. The pacer keeps what it has learned, adjusted to the new price and flight, but restarts its
+    /// funnel.
     pub fn set(&mut self, settings: Settings) {
         if settings.expected_billable_share != self.settings.expected_billable_share {
             let (billed, known) = self.share.counts();
@@ -314,7 +320,8 @@ impl Pacer {
         self.settings = settings;
     }
 
-    /// Adopts the threshold of these weights until the pacer's next plan, because they may be newer than its checkpoint.
+    /// Takes over the threshold of published `weights`, which may be newer than the checkpoint that the pacer was restored
+    /// from. The pacer's next plan replaces that threshold.
     pub fn go_on_from(&mut self, weights: &Weights) {
         let threshold = weights.mu * weights.price_scale / weights.value_scale;
         if threshold.is_finite() {
@@ -354,7 +361,7 @@ impl Pacer {
         self.last.holds.late_micros
     }
 
-    /// The part of it that counts against the current day's cap.
+    /// The money that late plays are expected to bill against the current day's cap.
     pub(crate) fn late_today_micros(&self) -> u64 {
         self.last.day.map_or(0, |day| day.holds.late_micros)
     }
@@ -380,9 +387,9 @@ impl Pacer {
         }
         let StepInput { now_ms, settled_micros, open_micros, holds, day, .. } = *input;
         let elapsed_ms = now_ms.saturating_sub(self.last.now_ms);
-        // A claim that the throttle has refused counts too. The pacer would otherwise answer with even more bids.
+        // Count throttled claims as if they had got tokens. The pacer would otherwise make up for them with even more bids.
         self.claims.observe(input.wins(), input.takes + input.throttled, elapsed_ms, self.settings.flight_ms());
-        // Only the ledger shows a late billing. The first step has no earlier ledger to compare with.
+        // Detect late billings from the ledger, because `input.billed` omits them. The first step has no earlier ledger.
         let has_settled_more = self.last.now_ms > 0 && settled_micros > self.last.settled_micros;
         if input.billed > 0 || has_settled_more {
             self.funnel.observe_billing(now_ms);
@@ -401,13 +408,14 @@ impl Pacer {
         self.weights()
     }
 
-    /// Learns how fast opportunities come and tokens are taken.
+    /// Updates the forecast of the traffic, the detection of surges, and the rate at which tokens reserve money.
     fn learn_rates(&mut self, input: &StepInput) {
         if input.opportunities > 0
             && self.traffic.batches().is_none()
             && let Some(expected) = self.traffic.expected(self.last_seen_ms, input.now_ms)
         {
-            // Candidates out of reach are counted by weighted samples. One heavy sample must not look like a surge.
+            // Cap the opportunities that no boost could win at the expected number. Their count comes from samples that
+            // each stand for many candidates, so a single sample could look like a surge.
             let counted = input.within_reach() + input.out_of_reach.min(expected as u64);
             self.surge.observe(counted, expected);
         }
@@ -422,6 +430,7 @@ impl Pacer {
     /// Learns the values and prices of a step's opportunities, and how many of their contests were won.
     fn learn(&mut self, input: &StepInput) {
         let count = input.opportunities as f64;
+        // Give the histogram only the money of the opportunities that a boost could win, because no others are ever bought.
         let sampled_micros = input.price_sum_micros * (input.within_reach() as f64 / count);
         let was_outdated = self.ratios.observe(input.samples(), count, sampled_micros / count);
         if was_outdated {
@@ -432,7 +441,7 @@ impl Pacer {
         self.learn_gap(input);
     }
 
-    /// Learns the usual time between opportunities.
+    /// Learns the usual time between opportunities. It averages logarithms, so that one long night hardly moves the result.
     fn learn_gap(&mut self, input: &StepInput) {
         if input.opportunities == 0 {
             return;
@@ -471,7 +480,7 @@ impl Pacer {
             value = positive(self.means.value_sum / self.means.count);
             price = positive(self.means.price_sum_micros / self.means.count);
         }
-        // A bid reserves nothing, so a campaign can bid for every candidate until it knows its traffic.
+        // Use no threshold until the traffic is known. That is safe, because a bid reserves no money.
         let offer_mu = if self.traffic.is_known() { self.mu } else { 0.0 };
         Weights {
             mu: self.mu,
@@ -487,8 +496,12 @@ impl Pacer {
         }
     }
 
-    /// The probability that a track which is held back competes for a candidate anyway. The limit by the budget is needed
-    /// because the threshold falls when a campaign has no other tracks.
+    /// The probability that a track which is held back for its skips competes for a candidate anyway, so that it can
+    /// recover.
+    ///
+    /// It is [`PROBE_SHARE`], or less if such tracks would then get more placements than that share of the budget pays for.
+    /// A campaign without other tracks lowers its threshold, and would otherwise spend its budget on tracks that are held
+    /// back.
     fn probe_chance(&self) -> f64 {
         let held_per_ms = match self.funnel.held_back_per_ms() {
             Some(rate) if rate > 0.0 && self.settings.goal != Goal::OptIn => rate,
@@ -499,6 +512,8 @@ impl Pacer {
         PROBE_SHARE * (plays_per_ms / placed_per_ms).min(1.0)
     }
 
+    /// How many more tracks the campaign may keep from being displaced, on all nodes together. The plays that open tokens
+    /// and late reports are expected to bill are taken into account.
     fn protection_credit(&self) -> f32 {
         let open_micros = self.last.holds.expected_micros(self.share.mean());
         let late_micros = self.last.holds.late_micros;
@@ -538,7 +553,8 @@ impl Pacer {
         self.claims.mean()
     }
 
-    /// Tokens that the plan hands out within `life_ms`, at the present price. An opt-in goes by its recent takes.
+    /// How many tokens the slower plan issues within `life_ms`, at the present price. An opt-in has no plan, so its number
+    /// is estimated from its recent takes.
     pub fn pace_share_tokens(&self, life_ms: u64) -> u64 {
         if self.settings.goal == Goal::OptIn {
             return self.uptake.takes_within(life_ms);
@@ -566,7 +582,8 @@ impl Pacer {
         self.life_ms_for(1.0, self.last.now_ms)
     }
 
-    /// The life of an allowance that is granted at `now_ms` to a holder with this `share` of the takes.
+    /// How long an allowance should issue tokens, if it is granted at `now_ms` to a holder with this `share` of the takes.
+    /// The time is limited while a batch of requests is running.
     pub fn life_ms_for(&self, share: f64, now_ms: u64) -> u64 {
         let between_takes_ms = self.mean_ms_between_takes() / share.max(f64::MIN_POSITIVE);
         let life_ms =
@@ -588,6 +605,8 @@ impl Pacer {
         self.diagnose_with_silence_until(counters, self.last.now_ms)
     }
 
+    /// Finds what blocks the campaign, from its funnel and its money converted to plays. The time without traffic is
+    /// measured up to `until_ms`.
     fn diagnose_with_silence_until(&self, counters: &Counters, until_ms: u64) -> Diagnosis {
         let LastStep { now_ms, settled_micros, holds, .. } = self.last;
         let Settings { goal, start_ms, plan_from_ms, .. } = self.settings;
@@ -613,8 +632,8 @@ impl Pacer {
         diagnose(self.funnel, &money, counters, until_ms)
     }
 
-    /// If the time since the latest candidates is a pause, adds it to the reason that blocked the campaign before the
-    /// pause. Call this before the step, because the step lets the counts of the earlier candidates fade.
+    /// Adds a long time without candidates to the hindrance that blocked the campaign when its traffic stopped. Call this
+    /// before the step, because the step lets the counts of the earlier candidates fade.
     pub(crate) fn count_pause(&mut self, now_ms: u64, counters: &Counters, updated_ms: u64) {
         if let Some(since_ms) = self.funnel.last_traffic_ms()
             && Hindrances::is_pause(now_ms.saturating_sub(since_ms), self.settings.flight_ms())
@@ -625,8 +644,8 @@ impl Pacer {
         }
     }
 
-    /// Counts the time since the previous diagnosis for what blocks the campaign now, but no time before the campaign's
-    /// latest change. Returns the sums so far.
+    /// Adds the time since the previous diagnosis to the hindrance that `diagnosis` names, and returns the totals so far.
+    /// Time outside the flight, or before the campaign's latest change at `updated_ms`, is left out.
     pub fn count_hindrance(&mut self, diagnosis: &Diagnosis, updated_ms: u64) -> Hindrances {
         if self.settings.goal != Goal::OptIn && self.last.now_ms >= self.settings.start_ms {
             let from_ms = self.settings.start_ms.max(updated_ms);

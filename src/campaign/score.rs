@@ -57,8 +57,9 @@ pub const SCATTER: f64 = 0.1;
 /// Up to this multiple of the typical relevance, a value is proportional to the relevance.
 const LINEAR_VALUE_MAX: f64 = 16.0;
 
-/// The value of a candidate whose relevance is this multiple of the typical one. Very high multiples keep their order
-/// but grow only logarithmically, so that one of them cannot dominate a campaign's mean value.
+/// Returns the value of a candidate whose relevance is this multiple of the typical one. That is the multiple itself up to
+/// `LINEAR_VALUE_MAX`. Above it, the value grows only logarithmically, so that one outlier cannot dominate a campaign's
+/// mean.
 #[inline]
 pub fn bounded(multiple: f64) -> f64 {
     if multiple > LINEAR_VALUE_MAX {
@@ -100,7 +101,8 @@ const FIRST_BOOST: f64 = 0.05;
 const FEW_WINS: f32 = 4.0;
 
 impl Weights {
-    /// The highest boost in a request that shows that better opportunities will come.
+    /// Limits the boost of a small budget that has not measured its traffic yet, so that it waits for an opportunity that
+    /// costs listeners little. For any other campaign the limit is infinite.
     #[inline]
     pub fn initial_boost(&self) -> f64 {
         if self.offer_mu == 0.0 && self.throttle.credit < FEW_WINS { FIRST_BOOST } else { f64::INFINITY }

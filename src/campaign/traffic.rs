@@ -215,7 +215,8 @@ impl Traffic {
         }
     }
 
-    /// Continues from stored parts.
+    /// Restores what was learned from a checkpoint. A level or hourly counts with invalid numbers are ignored, and learned
+    /// anew.
     pub fn restore(prior: Arc<Shape>, flight_ms: u64, parts: &Parts) -> Self {
         let mut traffic = Traffic::new(prior, flight_ms);
         let Ratio { count, mass } = parts.level;
@@ -258,8 +259,9 @@ impl Traffic {
         self.window_ms = window_ms(flight_ms);
     }
 
-    /// Counts `n` opportunities since the last call. Calls with `n = 0` cost nothing: the time without opportunities is
-    /// counted with the next ones.
+    /// Learns the level, the shape and the rhythm from `n` opportunities that have come since the previous ones. The very
+    /// first call only starts the clock. A call with `n = 0` learns nothing, and its time is counted with the next
+    /// opportunities.
     pub fn observe(&mut self, now_ms: u64, n: u64) {
         let is_restored = std::mem::take(&mut self.is_restored);
         let mut last_ms = self.last_ms;
@@ -285,7 +287,7 @@ impl Traffic {
         let elapsed_ms = counted_ms as f64;
         self.last_ms = Some(now_ms);
         if elapsed_ms < 1.0 {
-            // The same moment as the last call.
+            // No time has passed, so the opportunities add to the level without any mass.
             self.level.count += n;
             return;
         }
@@ -305,7 +307,9 @@ impl Traffic {
         }
     }
 
-    /// The longest time without opportunities that counts in full.
+    /// The longest time without opportunities that counts in full towards the level. Any further time is taken for an
+    /// outage. The limit allows for a short pause, for the chance gaps of sparse traffic, and for the longest night seen so
+    /// far.
     fn usual_pause_max_ms(&self) -> u64 {
         let Some(level) = self.level.value() else { return BEFORE_FIRST_MAX_MS };
         let short_ms = USUAL_PAUSE_SHARE_OF_WINDOW * self.window_ms;
@@ -327,7 +331,8 @@ impl Traffic {
         self.batches.as_ref()
     }
 
-    /// The batches, if one of them is probably running now.
+    /// Returns what is known of the batches, if one is probably running now. A batch is taken to run during the first part
+    /// of the current cycle, and also when traffic has just resumed near the cycle's expected end.
     pub fn running_batch(&self, now_ms: u64) -> Option<&Batches> {
         let since_ms = now_ms.saturating_sub(self.last_ms?) as f64;
         self.batches().filter(|batches| {
@@ -363,12 +368,13 @@ impl Traffic {
         self.level.value().is_some()
     }
 
-    /// The shape it started from.
+    /// The shape that was assumed before any traffic was seen.
     pub fn prior(&self) -> &Arc<Shape> {
         &self.prior
     }
 
-    /// The shape that the plan follows.
+    /// The shape that the plan follows. It is flat if batches come hours apart, because they do not follow the listeners'
+    /// day.
     pub fn shape(&self) -> &Shape {
         if self.batches.is_some_and(|batches| batches.period_ms >= OWN_HOURS_FROM_MS) { &FLAT } else { &self.shape }
     }
@@ -389,6 +395,7 @@ impl Traffic {
         }
     }
 
+    /// Adds opportunities and observed time to one hour of the week.
     fn add(&mut self, hour: usize, seen: f64, exposure_ms: f64) {
         let day = self.days[hour / 24].get_or_insert_default();
         day.seen[hour % 24] += seen;
@@ -421,27 +428,29 @@ impl Traffic {
         self.shape = Arc::new(shape);
     }
 
-    /// Fits the prior to the observed traffic. Once a whole day has been observed, each hour of the week also gets its own
-    /// estimate. That is a weighted mean of what the hour has seen and of the estimate for the same hour of all days, which in
-    /// turn is a weighted mean of its observations and the prior.
+    /// Estimates the shape of the week. During the first observed day, it only fits the prior to the traffic. After that, it
+    /// refines the fitted prior in two steps:
+    ///
+    /// 1. Each hour of the day gets a factor, from the traffic of that hour on all seven days.
+    /// 2. Each hour of the week blends that estimate with its own traffic, weighted by how long the hour was observed.
     fn learned_shape(&self) -> Shape {
         let (seen, exposure_ms) = self.hours();
         let observed_ms: f64 = exposure_ms.iter().sum();
         let fitted = Shape::from_weights(&fit(&self.prior.weights(), &seen, &exposure_ms));
         let prior = fitted.weights();
-        let as_prior: f64 = prior.iter().zip(&exposure_ms).map(|(w, ms)| w * ms).sum();
+        let observed_mass: f64 = prior.iter().zip(&exposure_ms).map(|(w, ms)| w * ms).sum();
         let all_seen: f64 = seen.iter().sum();
-        if observed_ms < 24.0 * HOUR_MS as f64 || as_prior <= 0.0 || all_seen <= 0.0 {
+        if observed_ms < 24.0 * HOUR_MS as f64 || observed_mass <= 0.0 || all_seen <= 0.0 {
             return fitted;
         }
         // The long-term level, in opportunities per millisecond of an average hour.
-        let level = all_seen / as_prior;
+        let level = all_seen / observed_mass;
         let noise_ms = PRIOR_OPPORTUNITIES / level;
         let day_prior_ms = (DAY_PRIOR_HOURS * HOUR_MS as f64).max(noise_ms);
         let week_prior_ms = (WEEK_PRIOR_HOURS * HOUR_MS as f64).max(noise_ms);
         let mut weights = [0.0; HOURS];
-        for of_day in 0..24 {
-            let days = (of_day..HOURS).step_by(24);
+        for hour_of_day in 0..24 {
+            let days = (hour_of_day..HOURS).step_by(24);
             let mut day_seen = 0.0;
             let mut prior_seen = 0.0;
             for hour in days.clone() {

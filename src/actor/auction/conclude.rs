@@ -28,8 +28,8 @@ pub struct Loser {
 }
 
 impl Auction {
-    /// Counts the opportunity of a winner that must wait for its token. The controller would otherwise decide about that
-    /// token before it has seen the traffic.
+    /// Lets `cell` count the opportunity of a winner that must wait for its token, before the auction ends. The controller
+    /// would otherwise decide about the allowance for that token before it has seen the traffic.
     pub fn count_waiting(&mut self, query: &ScoreQuery, awarded: &Awarded, winner: &Bid, cell: &Cell) {
         let query = &self.for_cells(query);
         for CellBid { candidate, entry, bid } in &mut self.cell_bids {
@@ -40,9 +40,11 @@ impl Auction {
         }
     }
 
-    /// Counts a request with a proposal as if relevances and boosts alone decided its slate, and returns the auction for the
-    /// proposal. Only this tells the cells which boosts their candidates need. Pacing learns the ratio of the real placements
-    /// to the ones that are expected here.
+    /// Concludes this auction as if relevances and boosts alone decided the slate, and returns an empty auction for the
+    /// ranker's proposal.
+    ///
+    /// The second auction has no cutoff, so only this one tells the cells which boosts their candidates need. Each winner
+    /// here counts as an expected placement, and pacing learns the ratio of real placements to expected ones.
     #[must_use]
     pub fn expect<'c, C: AsRef<Cell> + 'c>(
         mut self,
@@ -57,8 +59,8 @@ impl Auction {
         Self { expected: Some(expected), ..self.without_cutoff() }
     }
 
-    /// Tells the cells what their candidates needed in the final contest, and measures the slate in which the `played`
-    /// winners enter.
+    /// Lets each cell count the result of its bids in the final contest, and measures the listener cost of the slate in
+    /// which the `played` winners enter.
     pub fn conclude<'c, C: AsRef<Cell> + 'c>(
         &mut self,
         request: &AuctionRequest<'_>,
@@ -76,7 +78,7 @@ impl Auction {
                 }
             }
         }
-        // For a proposal, the first auction says what the bids were, and this one says what the listener has lost.
+        // For a proposal, keep the figures about the bids from the first auction. The losses always come from this contest.
         let mut cost = self.expected.unwrap_or(cost);
         cost.cost = contest.cost(request.relevances, played);
         cost.opt_ins.cost = contest.opt_in_cost(request.relevances, played);
@@ -84,7 +86,8 @@ impl Auction {
         Concluded { cost, losers }
     }
 
-    /// Tells the cells what their candidates needed in a contest. The result has no cost yet.
+    /// Lets each of this node's cells count the result of its bids in a contest, and charges protection credit. Returns the
+    /// losers and a summary of the bids. The caller must still fill in the listener cost.
     fn count<'c, C: AsRef<Cell> + 'c>(
         &mut self,
         request: &AuctionRequest<'_>,
@@ -97,8 +100,7 @@ impl Auction {
             self.excluded.insert(key, Refusal::CAPPED);
         }
         self.mark_excluded_bids(&cells);
-        let counts = !query.is_dry_run;
-        if counts {
+        if !query.is_dry_run {
             self.charge_protection(request, &cells, contest, protected);
         }
         let mut losers = Vec::new();
@@ -115,8 +117,8 @@ impl Auction {
             } else {
                 cell.conclude(query, bid, Standing::of(contest, candidate))
             };
-            if counts {
-                // The cell may have made its step while the request waited for a token.
+            if !query.is_dry_run {
+                // Wake the cell again, because its step may have run while the request waited for a token.
                 cell.schedule().wake();
             }
             if request.explains && reason != DecisionReason::Promoted {
@@ -144,8 +146,12 @@ impl Auction {
         }
     }
 
-    /// Takes credit from the campaigns that protect tracks. If protection has cost another campaign a play that no higher
-    /// boost can make up for, each track in the way counts. Otherwise only a part of the tracks that it has saved count.
+    /// Charges protection credit to the campaigns whose protection has kept one of the slate's least relevant tracks in
+    /// place.
+    ///
+    /// Protection is *harmful* if it has kept out a bid that no higher boost could make win. Then every protected track that
+    /// stood in the way of a candidate is charged. Otherwise only those are charged that the winners would have displaced
+    /// without protection, and [`Cell::spare`] may waive the charge.
     fn charge_protection<'c, C: AsRef<Cell> + 'c>(
         &self,
         request: &AuctionRequest<'_>,
@@ -158,8 +164,8 @@ impl Auction {
             bid.is_shut_out(standing) && !contest.is_opt_in(*candidate)
         };
         let is_harmful = contest.keeps_out() && self.cell_bids.iter().any(is_shut_out);
-        let charged = if is_harmful { contest.contested() } else { contest.winners.len() };
-        for (position, _) in request.organic.slate().rev().take(charged) {
+        let tracks_at_risk = if is_harmful { contest.contested() } else { contest.winners.len() };
+        for (position, _) in request.organic.slate().rev().take(tracks_at_risk) {
             if let Some((_, entry)) = protected.iter().find(|(candidate, _)| *candidate == position) {
                 cells(position)[*entry].as_ref().spare(request.query, request.tracks[position as usize], is_harmful);
             }
@@ -167,7 +173,8 @@ impl Auction {
     }
 }
 
-/// Whether an opt-in of a paid campaign's owner has won a candidate. `cells` are those of the candidate.
+/// Whether the candidate was won by an opt-in that has the same owner as the `paid` campaign. `cells` are the candidate's
+/// campaigns.
 fn is_moved_by_opt_in<C: AsRef<Cell>>(contest: &Contest, cells: &[C], candidate: u32, paid: &Cell) -> bool {
     let Some(winner) = contest.winner(candidate) else { return false };
     contest.is_opt_in(candidate) && have_one_owner(cells[winner.entry as usize].as_ref(), paid)

@@ -9,12 +9,12 @@ use super::{Auction, AuctionRequest, Awarded};
 use crate::cell::Cell;
 
 impl Auction {
-    /// Lets the paid campaigns and then the opt-ins enter the slate. `cells` returns those of a candidate's campaigns,
-    /// in the order of their entries.
+    /// Picks the winners, first among the paid bids and then among the opt-ins. `cells` returns the cells of a candidate's
+    /// campaigns, in the order of their entries.
     ///
-    /// A campaign wins no more positions than its frequency cap has room for. A label also never pays for a position
-    /// that gains it nothing. That leaves out the bids for a candidate that the label's opt-in moves anyway, and all
-    /// bids of a campaign that would displace a track of its own.
+    /// A campaign wins no more positions than its frequency cap has room for. An owner also never pays for a position that
+    /// gains it nothing. The contest therefore drops a paid bid for a candidate that the owner's opt-in moves into the
+    /// slate anyway, and all bids of a campaign that would displace a track of its own.
     pub fn contest<'c, C: AsRef<Cell> + 'c>(
         &self,
         request: &AuctionRequest<'_>,
@@ -24,8 +24,8 @@ impl Auction {
         let mut withdrawn = Vec::new();
         loop {
             let awarded = self.play_within_caps(request, &cells, &paid);
-            let holders = |position: u32| cells(position).iter().map(|holder| holder.as_ref().key);
-            let Some(campaign) = awarded.contest.self_displacer(holders) else {
+            let campaigns_of = |position: u32| cells(position).iter().map(|cell| cell.as_ref().key);
+            let Some(campaign) = awarded.contest.self_displacer(campaigns_of) else {
                 return Awarded { withdrawn, ..awarded };
             };
             assert!(!withdrawn.contains(&campaign), "each repetition removes a campaign, so the loop ends");
@@ -54,7 +54,7 @@ impl Auction {
         if !self.paid.iter().any(has_own_opt_in) {
             return Cow::Borrowed(&self.paid);
         }
-        // Only a contest without those paid bids shows which candidates the opt-ins can move by themselves.
+        // Run a trial contest without the paid bids that have such an opt-in, to see which candidates the opt-ins win alone.
         let mut others = self.paid.clone();
         others.retain(|bid| !has_own_opt_in(bid));
         let trial = self.play_within_caps(request, &cells, &others).contest;
@@ -91,8 +91,8 @@ impl Auction {
         }
     }
 
-    /// The campaigns that have more of these winners than their caps have room for, each with the candidates that it
-    /// keeps.
+    /// Finds the campaigns that have more `winners` than their frequency caps allow. Returns each of them with the
+    /// candidates that it may keep, which are its first winners.
     fn cut_to_caps(&self, winners: &[Bid]) -> BTreeMap<u64, Vec<u32>> {
         let mut kept = BTreeMap::new();
         if self.cap_rooms.is_empty() {
@@ -113,7 +113,8 @@ impl Auction {
         kept
     }
 
-    /// Plays both rounds once.
+    /// Runs the round of the paid bids and then the round of the opt-ins, and records which tracks were protected. It
+    /// ignores frequency caps.
     fn play<'c, C: AsRef<Cell> + 'c>(
         &self,
         request: &AuctionRequest<'_>,
@@ -122,22 +123,23 @@ impl Auction {
         opt_ins: &[Bid],
     ) -> Awarded {
         let mut protected = Vec::new();
-        let mut is_protected = |position: u32, counts: &dyn Fn(&Cell) -> bool| {
-            let Some(entry) = protector(request, cells(position), position, counts) else { return false };
+        let mut is_protected = |position: u32, may_protect: &dyn Fn(&Cell) -> bool| {
+            let Some(entry) = protector(request, cells(position), position, may_protect) else { return false };
             protected.push((position, entry));
             true
         };
         let stops_paid = self.stops_paid(paid);
         let AuctionRequest { organic, relevances, room, .. } = *request;
         let mut contest = organic.contest(relevances, paid, room, |position| is_protected(position, &stops_paid));
-        // An opt-in that has lost needs its cutoff too.
+        // Run the second round even if no opt-in can win, because each opt-in's cell needs the cutoff that it has missed.
         if !opt_ins.is_empty() || self.cell_bids.iter().any(|own| own.bid.is_opt_in()) {
             contest.admit_opt_ins(relevances, opt_ins, room, |position| is_protected(position, &|_| true));
         }
         Awarded { contest, protected, withdrawn: Vec::new(), beyond_cap: Vec::new() }
     }
 
-    /// The candidates that no paid bid may displace. With an own slate, only its tracks are looked at.
+    /// Returns the positions of the candidates that no paid bid may displace. With an own slate, it checks only that
+    /// slate's tracks.
     pub fn protected<'c, C: AsRef<Cell> + 'c>(
         &self,
         request: &AuctionRequest<'_>,
@@ -157,8 +159,8 @@ impl Auction {
         protected
     }
 
-    /// Returns whether a campaign's protection holds against these paid bids. Without the protection of rivals, a campaign
-    /// still protects its tracks in the slates that it bids for.
+    /// Returns a test of whether a campaign may protect its tracks against these `paid` bids. An opt-in never may. With
+    /// `protects_rivals` every paid campaign may, and otherwise only a campaign that has made one of the bids.
     fn stops_paid(&self, paid: &[Bid]) -> impl Fn(&Cell) -> bool {
         let mut bidders: Vec<u64> = Vec::new();
         if !self.protects_rivals {
@@ -172,18 +174,18 @@ impl Auction {
     }
 }
 
-/// The first of a candidate's `cells` that `counts` and protects it.
+/// Returns the index of the first of `cells` that protects the candidate at `position`. It skips the campaigns that
+/// `may_protect` rejects, and those that the request bars from the track.
 fn protector<C: AsRef<Cell>>(
     request: &AuctionRequest<'_>,
     cells: &[C],
     position: u32,
-    counts: &dyn Fn(&Cell) -> bool,
+    may_protect: &dyn Fn(&Cell) -> bool,
 ) -> Option<usize> {
     let track = request.tracks[position as usize];
-    cells
-        .iter()
-        .map(C::as_ref)
-        .position(|cell| counts(cell) && cell.protects(request.query, track) && !(request.is_barred)(position, cell))
+    cells.iter().map(C::as_ref).position(|cell| {
+        may_protect(cell) && cell.protects(request.query, track) && !(request.is_barred)(position, cell)
+    })
 }
 
 pub(super) fn have_one_owner(one: &Cell, other: &Cell) -> bool {

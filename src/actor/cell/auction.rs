@@ -63,8 +63,9 @@ impl SlateBid {
         self.refusal.is_none() && self.is_enough
     }
 
-    /// Whether the bid has lost although it would have won alone, and its campaign cannot win by raising its boost. All
-    /// opt-ins share one ceiling, so none of them can.
+    /// Whether the bid has lost although it would have won alone, and its campaign cannot win by raising its boost. That is
+    /// so if the boost is at the ceiling or the boost cap, or if no track can be displaced. An opt-in always bids at its
+    /// ceiling.
     pub fn is_shut_out(&self, standing: Standing) -> bool {
         let has_lost = self.can_win() && standing.winner.is_none();
         let is_at_ceiling = self.is_opt_in || self.score < self.wanted;
@@ -82,14 +83,15 @@ impl SlateBid {
         self.is_opt_in
     }
 
-    /// What a slate with these bids tells the meter of its surface about paid campaigns.
+    /// Summarises a slate's bids for the surface's meter of listener cost: whether the ceiling has lowered any bid, and the
+    /// mean price of the paid bids that could have won without the ceiling.
     pub fn summary<'a>(bids: impl Iterator<Item = &'a Self>, context: BidContext) -> SlateCost {
         let mut is_lowered = false;
         let mut sum_micros = 0.0;
         let mut prices = 0u32;
         for bid in bids {
             is_lowered |= bid.score < bid.wanted;
-            // A price that its campaign never has to pay must not move the usual price.
+            // Average only the bids that could win, so that a price which is never paid does not move the usual price.
             if bid.money_micros > 0 && bid.refusal.is_none() && bid.wanted > need(bid.relevance, context.cutoff) {
                 sum_micros += bid.money_micros as f64;
                 prices += 1;
@@ -116,7 +118,7 @@ impl Standing {
         Self { cutoff: contest.cutoff(candidate), winner: winner.map(|bid| bid.campaign) }
     }
 
-    /// Its standing in the round of the opt-ins.
+    /// The standing of the candidate at this position in the round of the opt-ins.
     #[inline]
     pub fn of_opt_in(contest: &Contest, candidate: u32) -> Self {
         Self { cutoff: contest.opt_in_cutoff(candidate), winner: contest.winner(candidate).map(|bid| bid.campaign) }
@@ -168,7 +170,8 @@ impl Cell {
         })
     }
 
-    /// Counts the opportunity of a bid, unless that has been done.
+    /// Counts a bid's opportunity for pacing, unless it is counted already. The lower the boost that the candidate needed,
+    /// the higher is the opportunity's value.
     #[inline]
     pub(crate) fn count_bid(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing) {
         if bid.is_counted {
@@ -184,14 +187,16 @@ impl Cell {
         self.count_opportunity(query, value, bid.is_held_back || is_out_of_reach, bid.price_micros);
     }
 
-    /// Counts the opportunity of a paid bid, and what became of it. Returns the decision.
+    /// Counts the opportunity of a paid bid, and the loss if the bid did not win. Returns `Promoted` or the reason for the
+    /// loss.
     #[inline]
     pub fn conclude(&self, query: &ScoreQuery, bid: &SlateBid, standing: Standing) -> DecisionReason {
         self.count_bid(query, bid, standing);
         if standing.winner == Some(self.key) {
             return DecisionReason::Promoted;
         }
-        // The first reason that applies is the decision. An obstacle counts only if the campaign wanted the candidate.
+        // Report the first reason that applies. The bid's own refusal applies only if the track is held back, or if the
+        // boost that pacing wanted would have been enough.
         let need = need(bid.relevance, standing.cutoff);
         let refusal = if let Some(obstacle) = bid.refusal
             && (bid.is_held_back || bid.wanted > need)
@@ -211,8 +216,8 @@ impl Cell {
         self.refuse(query, refusal)
     }
 
-    /// The bid for a request on another node. This node does not know the other bids of that request, so it counts the
-    /// opportunity as if the campaign were the only bidder.
+    /// Bids for a request on another node, and returns the score and price if the bid can win. This node does not know the
+    /// request's other bids, so it counts the opportunity as if the campaign were the only bidder.
     pub fn bid_alone(&self, query: &ScoreQuery, context: BidContext, candidate: Candidate) -> Option<PricedScore> {
         let bid = self.bid_for_slate(query, context, candidate).ok()?;
         let winner = bid.can_win().then_some(self.key);

@@ -20,7 +20,8 @@ pub struct BidContext {
     pub cutoff: f64,
     /// The limit on the boosts of paid campaigns.
     pub ceiling: Ceiling,
-    /// Whether a new campaign with a small budget can count on better opportunities than its first one.
+    /// Whether the request has as many candidates as a real ranker sends. A new campaign with a small budget then starts
+    /// with a low boost, because it can wait for better opportunities.
     pub has_choice: bool,
 }
 
@@ -46,11 +47,12 @@ pub(super) struct TrackQuality {
 }
 
 impl View {
+    /// Looks up the factor on a track's value, and whether listeners skip the track too often.
     #[inline]
     pub(super) fn track_quality(&self, query: &ScoreQuery, track: u64) -> TrackQuality {
         let quality = self.qualities.get(track);
         let is_disliked = quality.is_held_back(query.skip_margin);
-        // The few candidates that a disliked track keeps must be able to win, so that it can recover.
+        // Give a disliked track the neutral factor 1. It competes only rarely, and must then be able to win and recover.
         TrackQuality { quality: if is_disliked { 1.0 } else { quality.factor.into() }, is_disliked }
     }
 
@@ -60,7 +62,11 @@ impl View {
         context.ceiling.at(self.settings.money(self.settings.price_micros))
     }
 
-    /// The bid for a candidate with a random number from 0 to 1. A higher number never gives a lower score.
+    /// Computes the campaign's bid for a candidate. The boost comes from pacing, or for an opt-in from the opt-ins'
+    /// ceiling. It is limited by the ceiling, multiplied by the track's quality and a random factor, and limited by the
+    /// boost cap.
+    ///
+    /// `draw` is a random number from 0 to 1. A higher draw never gives a lower score.
     #[inline]
     pub(super) fn bid_at(
         &self,
@@ -74,7 +80,7 @@ impl View {
         let weights = &self.weights;
         let is_opt_in = self.settings.goal == GoalKind::OptIn;
         let wanted_boost = if is_opt_in {
-            // A disliked track gets nothing from its artist's floor.
+            // The floor factor raises the boost towards the opt-in's promised placements, but not for a disliked track.
             let floor_factor = if track_quality.is_disliked { 1.0 } else { f64::from(weights.floor_factor) };
             query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor)
         } else {
@@ -101,8 +107,8 @@ pub struct SteadyBid {
 }
 
 impl Cell {
-    /// What chance can make of an opportunity, for the decision log. Returns the probability that its track is not held
-    /// back, the price, and the competing score for a draw from 0 to 1.
+    /// Describes how a bid depends on chance, for the decision log. Returns the probability that the track is not held back,
+    /// the price, and a function from a random draw between 0 and 1 to the competing score.
     pub fn bid_by_draw<'a>(
         &self,
         query: &'a ScoreQuery,
@@ -118,7 +124,8 @@ impl Cell {
         })
     }
 
-    /// The bid for a candidate without the random factor, for explanations.
+    /// Computes the bid for a candidate without the random factor, and the relevance that the candidate would need to be
+    /// promoted. Explanations use it.
     pub fn steady_bid(&self, query: &ScoreQuery, context: BidContext, candidate: Candidate) -> SteadyBid {
         let Candidate { track, relevance } = candidate;
         let view = self.view.load();

@@ -74,7 +74,7 @@ impl Cell {
         };
         let mut taken = self.try_take(query, settings);
         if self.shard.hosts_actors() && lacks_token(taken) {
-            // An allowance may be installed while the book is read, so the refusal needs a second attempt.
+            // Read the book, and then try again before refusing. An allowance may have been installed in between.
             let is_awaited = awaits_allowance();
             taken = self.try_take(query, settings);
             if lacks_token(taken) {
@@ -92,8 +92,8 @@ impl Cell {
         }
     }
 
-    /// Like [`Cell::claim`], for a claim that another node has passed on. It also fails if the campaign is too far
-    /// ahead of its plan.
+    /// Issues a token for a claim that another node has passed on to this leader. It refuses if the leader's token throttle
+    /// shows that the campaign is too far ahead of its plan, and otherwise calls [`Cell::claim`].
     pub fn claim_for_peer(
         &self,
         query: &ScoreQuery,
@@ -109,7 +109,8 @@ impl Cell {
         Err(ClaimRefused::Final(ClaimStatus::NoBudget))
     }
 
-    /// Has the actor request an allowance for a claim that found no token on the leader.
+    /// Handles a claim that found no token on the leader. If another allowance can be expected (`is_awaited`), it asks the
+    /// actor for one and lets the claim retry. Otherwise, or during a quarantine, the claim fails for good.
     fn request_allowance(&self, is_awaited: bool) -> ClaimRefused {
         if self.state() == HolderState::Quarantined {
             return ClaimRefused::Final(ClaimStatus::Unavailable);
@@ -122,14 +123,14 @@ impl Cell {
         ClaimRefused::NotYet
     }
 
-    /// Has the actor step at the next tick, and request an allowance for the leader's cell.
+    /// Makes the actor step at the next tick and request an allowance for the leader's cell.
     pub(super) fn wait_for_allowance(&self) {
         self.activity().claims.waits.store(true, Ordering::Relaxed);
         self.schedule().wake_now();
     }
 
-    /// Whether the cell on the leader `node_id` can expect another allowance. It can if money is free, if it is about
-    /// to return money, or if it has not installed its latest grant yet.
+    /// Whether the cell on the leader `node_id` can expect more tokens. It can if money is free or is about to be given
+    /// back by a shrink, if its allowance has tokens left, or if the book has a grant that the cell has not installed yet.
     pub fn awaits_allowance(&self, campaign: &CampaignState, node_id: u64, now_ms: u64) -> bool {
         let (_, installed) = self.tokens().newest_installed();
         let has_free_money = campaign.free_micros() >= campaign.spec.price_micros && !self.is_capped(now_ms);
@@ -156,7 +157,8 @@ impl Cell {
         }
     }
 
-    /// Records that a claim has waited until its deadline.
+    /// Counts the loss of a claim that has waited until its deadline. For the next `PAUSE_MS`, the cell does not bid in the
+    /// hope of a new allowance.
     pub fn claim_timed_out(&self, monotonic_ms: u64) {
         self.traffic().lost(LostReason::NoAllowance);
         self.activity().claims.paused_until_ms.store(monotonic_ms + PAUSE_MS, Ordering::Relaxed);
@@ -180,7 +182,8 @@ impl Cell {
         self.activity().claims.waits.load(Ordering::Relaxed)
     }
 
-    /// Like [`Cell::has_waiting_claim`], and resets it. A claim that still waits sets it again at its next attempt.
+    /// Returns whether a claim waits for an allowance, and clears the flag. A claim that still waits sets it at its next
+    /// attempt.
     pub(crate) fn take_waiting_claim(&self) -> bool {
         self.activity().claims.waits.swap(false, Ordering::Relaxed)
     }

@@ -41,7 +41,8 @@ impl Cell {
     /// Counts the opportunity of an opt-in's bid and what became of it, here and in `slate`. Returns the decision.
     /// `lacks_room` says that the bid could have entered the slate, had the slate allowed more promoted tracks.
     ///
-    /// The opportunity counts for the artist's floor if a score of the boost cap would have won it.
+    /// The artist's *floor* promises an opt-in a share of its opportunities as placements. An opportunity counts towards
+    /// that promise only if the opt-in has won it, or would have won it with a score at the boost cap.
     #[inline]
     pub fn conclude_opt_in(
         &self,

@@ -5,9 +5,11 @@ use andante_campaign::{goal::GoalKind, protection::HARMLESS_SHARE_COUNTED};
 use super::{Cell, HolderState, ScoreQuery, View};
 
 impl Cell {
-    /// Whether the campaign may promote the track in this request, and has protection credit left. A spent budget does not end
-    /// that, because the campaign would otherwise lose plays that it has paid for. An opt-in needs no credit, because only
-    /// other opt-ins respect its protection.
+    /// Whether the campaign keeps this track from being displaced in this request. The campaign must be able to promote the
+    /// track there, and must have protection credit left.
+    ///
+    /// Protection continues after the budget is spent, because the campaign would otherwise lose plays that it has paid
+    /// for. An opt-in needs no protection credit, because only other opt-ins respect its protection.
     pub fn protects(&self, query: &ScoreQuery, track: u64) -> bool {
         let view = self.view.load();
         let settings = &*view.settings;
@@ -21,8 +23,9 @@ impl Cell {
             && (settings.goal == GoalKind::OptIn || has_credit())
     }
 
-    /// Counts that the campaign's protection has kept a track in its slate. Chance decides whether that costs an earned
-    /// credit if it was not harmful to another campaign. It always costs a free credit.
+    /// Charges protection credit for keeping a track in its slate. A campaign that has no earned protection credit uses its
+    /// owner's free one. Earned protection credit is always charged if the protection `is_harmful` to another campaign, and
+    /// otherwise only with the probability [`HARMLESS_SHARE_COUNTED`]. An opt-in is never charged.
     pub fn spare(&self, query: &ScoreQuery, track: u64, is_harmful: bool) {
         let view = self.view.load();
         if view.settings.goal == GoalKind::OptIn {
@@ -38,7 +41,7 @@ impl Cell {
         if self.has_earned_credit(&view) {
             self.schedule().wake();
         } else {
-            // The actor may have further credit for this node.
+            // The cell's part of the protection credit is used up, so ask the actor for more.
             self.schedule().request_step();
         }
     }
@@ -51,6 +54,7 @@ impl Cell {
         }
     }
 
+    /// Whether the cell has spared fewer tracks than the protection credit in its current weights allows.
     fn has_earned_credit(&self, view: &View) -> bool {
         let spared = self.activity.get().map_or(0, |activity| activity.traffic.spared());
         (spared as f32) < view.weights.protection_credit

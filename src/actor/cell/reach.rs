@@ -37,17 +37,21 @@ impl Reach {
         reach
     }
 
+    /// Stores the boost cap as an `f32`. It rounds up, so that no candidate within reach is ever skipped.
     pub(super) fn set(&self, boost_cap: f64) {
         self.cap.store((boost_cap as f32).next_up().to_bits(), Ordering::Relaxed);
     }
 
-    /// The weight of a candidate in this window, or `None` if it is left out. `draw` is a random number from 0 to 1.
+    /// Decides whether to count a candidate. Returns how many candidates it stands for, or `None` if it is left out.
+    ///
+    /// A candidate is counted with the probability 1 / weight, and the weight doubles as the `window` collects samples.
+    /// `draw` is a random number from 0 to 1.
     #[inline]
     fn sample(&self, window: u32, draw: f64) -> Option<u32> {
-        let first = window << COUNT_BITS;
-        let since_first = self.samples.load(Ordering::Relaxed).wrapping_sub(first);
-        let is_same_window = since_first >> COUNT_BITS == 0;
-        let count = if is_same_window { since_first } else { 0 };
+        let window_base = window << COUNT_BITS;
+        let above_base = self.samples.load(Ordering::Relaxed).wrapping_sub(window_base);
+        let is_same_window = above_base >> COUNT_BITS == 0;
+        let count = if is_same_window { above_base } else { 0 };
         let doublings = count / SAMPLES_PER_WEIGHT;
         let weight = 1 << doublings;
         if draw * f64::from(weight) >= 1.0 {
@@ -55,7 +59,7 @@ impl Reach {
         }
         if doublings < DOUBLINGS_MAX {
             // Two requests may write the same count. The weights then rise later, which changes no expectation.
-            self.samples.store(first + count + 1, Ordering::Relaxed);
+            self.samples.store(window_base + count + 1, Ordering::Relaxed);
         }
         Some(weight)
     }
@@ -71,13 +75,15 @@ impl Cell {
     /// Counts a candidate that needs this boost and is out of reach, if it is sampled.
     #[inline]
     pub(crate) fn pass_out_of_reach(&self, query: &ScoreQuery, candidate: Candidate, need: f64) {
-        // The windows of different cells begin at different times.
+        // Offset the time by a part of the key, so that the windows of different cells begin at different times.
         let window = (query.monotonic_ms + (self.key >> 32)) / WINDOW_MS;
         if let Some(weight) = self.reach.sample(window as u32, query.random(!self.key, candidate.track)) {
             self.count_out_of_reach(query, candidate, need, weight);
         }
     }
 
+    /// Counts a sampled candidate `weight` times as a loss. If it reaches the relevance floor, it also counts as that many
+    /// opportunities out of reach, which can make a step due.
     fn count_out_of_reach(&self, query: &ScoreQuery, candidate: Candidate, need: f64, weight: u32) {
         let view = self.view.load();
         let track = candidate.track;

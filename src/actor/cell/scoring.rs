@@ -163,7 +163,9 @@ impl View {
         self.weights.relevance_floor.max(self.settings.relative_floor * query.typical_relevance)
     }
 
-    /// Checks that a candidate on target reaches the floor.
+    /// Checks that a candidate's relevance is valid and reaches the floor. Returns the track's quality, and whether the
+    /// track is held back in this request. A disliked track is held back, except in a random share of requests
+    /// (`probe_chance`).
     #[inline]
     pub(super) fn admit(&self, query: &ScoreQuery, candidate: Candidate) -> Result<Admitted, DecisionReason> {
         let Candidate { track, relevance } = candidate;
@@ -174,7 +176,7 @@ impl View {
             return Err(DecisionReason::RelevanceFloor);
         }
         let track_quality = self.track_quality(query, track);
-        // All campaigns of a track share the draw, so that further campaigns do not give it more candidates.
+        // Use the same draw for all campaigns of a track, so that more campaigns do not give a disliked track more tries.
         let is_held_back = track_quality.is_disliked && query.random(0, track) >= self.weights.probe_chance;
         Ok(Admitted { track_quality, is_held_back })
     }
@@ -195,7 +197,8 @@ impl Cell {
         }
     }
 
-    /// Checks that a candidate is an opportunity.
+    /// Checks that a candidate is an opportunity, which needs matching targeting and enough relevance. It wakes the cell,
+    /// and counts a candidate with too little relevance as a loss.
     #[inline]
     pub(super) fn admit(
         &self,
@@ -210,7 +213,8 @@ impl Cell {
         }
     }
 
-    /// Checks the targeting. It also marks the cell, so that the next tick passes its counts on to the actor.
+    /// Checks that the campaign targets this request and track, and that its actor is not quarantined. A request that
+    /// matches also wakes the cell, so that the next tick passes the cell's counts on to the actor.
     #[inline]
     pub(super) fn wake_for(&self, query: &ScoreQuery, view: &View, track: u64) -> Result<(), DecisionReason> {
         self.check_targeting(query, track, &view.settings)?;
@@ -226,8 +230,8 @@ impl Cell {
         if quarantined { Err(DecisionReason::NoAllowance) } else { Ok(()) }
     }
 
-    /// Counts an opportunity of this value. It `is_closed` if no boost could win it, so that the pacer does not plan to
-    /// buy it.
+    /// Counts an opportunity of this value, and makes a step due once enough have been counted. `is_closed` says that no
+    /// boost could win the opportunity, so that the pacer does not plan to buy it.
     #[inline]
     pub(super) fn count_opportunity(&self, query: &ScoreQuery, value: f64, is_closed: bool, price_micros: u64) {
         if query.is_dry_run {
@@ -252,13 +256,15 @@ impl Cell {
         refusal.reason
     }
 
-    /// The decision for a candidate that pacing has let pass. A cap or late plays explain it better, if they apply.
+    /// The reason to report for a candidate that the campaign's pacing has declined. It is `Pacing`, unless the daily cap
+    /// or money kept for late plays is the cause.
     #[inline]
     pub(super) fn why_paced(&self, query: &ScoreQuery) -> DecisionReason {
         self.why_capped(query).unwrap_or(DecisionReason::Pacing)
     }
 
-    /// Why the actor requests no allowance although the ledger has free money.
+    /// Returns why the actor requests no allowance although the ledger has free money: the money is kept for late plays, or
+    /// the daily cap is reached. It is `None` if neither applies.
     #[inline]
     fn why_capped(&self, query: &ScoreQuery) -> Option<DecisionReason> {
         match self.capped_until_ms() {
@@ -275,7 +281,7 @@ impl Cell {
         let wins = self.traffic().wins();
         if !view.weights.throttle.allows(wins, query.now_ms) {
             if wins > 0 {
-                // The throttle allows this node no further placement until the leader's next answer.
+                // Ask the leader for new weights, because this cell's wins have used up the throttle's credit.
                 self.needs_answer(query);
             }
             return Err(Refusal::uncounted(self.why_paced(query)));
@@ -288,7 +294,7 @@ impl Cell {
         if self.tokens().can_issue(query.monotonic_ms) || self.can_get_token_soon(query) {
             return Ok(cap_room);
         }
-        // The leader may have tokens again since its latest answer.
+        // Ask the leader again, because it may have got tokens since its latest answer.
         self.needs_answer(query);
         let reason = if self.funds.is_nothing_free() {
             DecisionReason::BudgetReserved
@@ -316,6 +322,8 @@ impl Cell {
         }
     }
 
+    /// Checks that the campaign is running, targets the request's market and surface, has the track, and has budget left. It
+    /// records a sample of the requests that are off target, for explanations.
     #[inline]
     fn check_targeting(&self, query: &ScoreQuery, track: u64, settings: &CellSettings) -> Result<(), DecisionReason> {
         if !settings.delivers(query.now_ms) {
@@ -342,7 +350,8 @@ impl Cell {
         if self.funds.is_exhausted() { Err(DecisionReason::BudgetExhausted) } else { Ok(()) }
     }
 
-    /// Issues a token from this cell's own allowance.
+    /// Issues a token from this cell's own allowance, on the leader or on a follower. A follower without a token refuses
+    /// with `NoAllowance`, so that the claim goes on to the leader.
     pub(super) fn try_take(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
         if !settings.delivers(query.now_ms) {
             return Err(TakeRefused::NotServing);
@@ -363,13 +372,15 @@ impl Cell {
         Err(TakeRefused::NoAllowance)
     }
 
+    /// Takes the next token of the cell's allowance within the listener's frequency cap, and counts the take. It makes a
+    /// step due if the allowance is about to run out.
     fn take_here(&self, query: &ScoreQuery, settings: &CellSettings) -> Result<Taken, TakeRefused> {
         if !self.tokens().is_serving(query.monotonic_ms) {
             return Err(TakeRefused::NotServing);
         }
         let block = self.tokens().borrow_block();
         let block = block.as_ref().ok_or(TakeRefused::NoAllowance)?;
-        // The bid has named the current price, and the allowance may have been granted at another one.
+        // Give back an allowance that was recalled, or whose price differs from the current one that the bid has named.
         let has_other_price = block.price_micros != settings.price_micros;
         if has_other_price || block.number < settings.recalled_below {
             self.tokens().give_back();
@@ -385,7 +396,7 @@ impl Cell {
         if self.shard.hosts_actors() {
             self.shard.note_take(query.monotonic_ms);
         } else if takes == 1 {
-            // The report tells the leader about the take, and the answer shows whether the actor still works.
+            // Report a follower's first take at once, because the leader's answer shows whether the actor still works.
             self.schedule().wake_now();
         }
         if self.schedule().outlook(Some(block)).is_used_up_soon(query.monotonic_ms) {

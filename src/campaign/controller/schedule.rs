@@ -72,7 +72,8 @@ pub fn step_threshold(learned: u64) -> u64 {
     (2 * learned).clamp(FIRST_STEP_THRESHOLD, 4 * FIRST_STEP_THRESHOLD)
 }
 
-/// How long the followers among these `nodes` may be quiet. All nodes together still make the steps that a flight needs.
+/// How long a follower may postpone its report, if this many `nodes` bid for the campaign. The time is short enough for all
+/// nodes together to cause the steps that a flight needs.
 ///
 /// Weights change quickly while they are new, so the time is at most `steady_ms`. That is how long the actor has paced
 /// the campaign with its current settings.
@@ -91,8 +92,9 @@ pub struct Quiet {
 }
 
 impl Quiet {
-    /// The quiet that follows an answer with this [`quiet_ms`]. A cell `is_supplied` if it has tokens or knows that it must
-    /// take them from the leader. Any other cell asks for an allowance at its first opportunity.
+    /// How a follower's cell may postpone its report after the leader has answered with `interval_ms` (see [`quiet_ms`]).
+    /// `is_supplied` says that the cell has tokens, or knows that it must take them from the leader. A cell that is not
+    /// supplied reports at its first opportunity, to ask for an allowance.
     pub fn after_answer(interval_ms: u64, is_supplied: bool) -> Self {
         match interval_ms {
             0 => Self::default(),
@@ -158,7 +160,7 @@ pub struct Supply {
 }
 
 impl Supply {
-    /// The monotonic time from which the unissued tokens must be returned, because the allowance has expired.
+    /// The monotonic time at which the allowance has expired, so that its unissued tokens must be given back.
     fn return_ms(self, at: Moment) -> u64 {
         at.monotonic_ms + (self.issue_until_ms + 1).saturating_sub(at.now_ms)
     }
@@ -182,7 +184,7 @@ pub struct Outlook {
 pub struct Backlog {
     /// Opportunities since the previous step, including those that other nodes have reported.
     pub opportunities: u64,
-    /// Unissued tokens wait to be returned, or a claim or another node waits for an allowance.
+    /// Unissued tokens wait to be given back, or a claim or another node waits for an allowance.
     pub is_urgent: bool,
     /// The cell is on a follower that may get an allowance, and the leader had tokens when it last answered.
     pub may_request: bool,
@@ -193,7 +195,7 @@ pub struct Backlog {
     pub is_steady: bool,
     /// A bid or a winner has found no token on this follower, and its request for an allowance is still open.
     pub misses_tokens: bool,
-    /// The leader has recalled the unissued tokens that wait to be returned.
+    /// The leader has recalled the unissued tokens that wait to be given back.
     pub is_recalled: bool,
 }
 
@@ -212,14 +214,15 @@ impl Outlook {
         self.supply.is_none_or(expires_soon) || self.is_used_up_soon(at.monotonic_ms)
     }
 
-    /// The monotonic time at which the next step is due.
+    /// The monotonic time at which the cell's next step is due. That is now if urgent work waits or the tokens are running
+    /// out. Otherwise it is the regular time, or earlier if an allowance must be requested or given back.
     pub fn due_ms(&self, at: Moment, backlog: Backlog) -> u64 {
         if backlog.is_urgent || self.needs_more(at) {
             return at.monotonic_ms;
         }
         let regular_ms = self.regular_ms(backlog);
         match self.supply {
-            // One step requests the next allowance in time. If that fails, the next step comes after the expiry.
+            // Step in time to request the next allowance. If a step has already tried that, step when this one expires.
             Some(supply) => regular_ms.min(self.renewal_ms(supply, at).unwrap_or(supply.return_ms(at))),
             None if backlog.may_request && !self.is_quiet(backlog) => {
                 regular_ms.min(self.cadence.last_step_ms + TICKS_BETWEEN_REQUESTS * self.site.tick_ms)
@@ -237,15 +240,15 @@ impl Outlook {
         let due_ms = self.due_ms(at, backlog);
         let needs_tokens = backlog.misses_tokens || self.takes > 0;
         let has_tokens = self.supply.is_some_and(|supply| supply.tokens > 0);
-        let asks = needs_tokens && !has_tokens && backlog.may_request;
-        if asks || !backlog.is_steady || backlog.is_recalled || self.needs_more(at) {
+        let asks_for_allowance = needs_tokens && !has_tokens && backlog.may_request;
+        if asks_for_allowance || !backlog.is_steady || backlog.is_recalled || self.needs_more(at) {
             return due_ms;
         }
-        // The report comes early rather than late, so that a cell which issues tokens reports in every call.
+        // Choose the last call before the regular step time, so that a cell which issues tokens reports in every call.
         let later_calls = self.regular_ms(backlog).saturating_sub(call_ms) / CALL_EVERY_MS;
         let with_call_ms = call_ms + later_calls * CALL_EVERY_MS;
         if backlog.opportunities >= FIRST_STEP_THRESHOLD {
-            // This may be a burst after a pause, for which the weights are outdated.
+            // Report as soon as the step is due, because this may be a burst after a pause, with outdated weights.
             return with_call_ms.min(due_ms);
         }
         let report_ms = with_call_ms.min(due_ms.max(call_ms));
@@ -258,17 +261,20 @@ impl Outlook {
         report_ms
     }
 
-    /// Whether new takes are using up the allowance. Without new takes, a grant that was just refused is not requested
-    /// again.
+    /// Whether the takes since the previous step will soon use up the allowance. It requires new takes, so that a grant
+    /// which was just refused is not requested again at once.
     fn needs_more(&self, at: Moment) -> bool {
         self.supply.is_some() && self.takes > 0 && self.is_used_up_soon(at.monotonic_ms)
     }
 
+    /// Whether a follower's cell may still postpone its report, because it has issued no token and has seen few
+    /// opportunities.
     fn is_quiet(&self, backlog: Backlog) -> bool {
         self.takes == 0 && backlog.opportunities < backlog.quiet.opportunities
     }
 
-    /// When the cell's traffic alone makes a step due.
+    /// The monotonic time of the next step by the cell's cadence, without regard to the end of its allowance. A busy cell
+    /// has a shorter interval, and a quiet follower has a longer one.
     fn regular_ms(&self, backlog: Backlog) -> u64 {
         let Self { site, cadence, takes, supply } = *self;
         // A follower that issues tokens reports often, so that it soon learns when the actor has failed.
@@ -280,7 +286,8 @@ impl Outlook {
         cadence.last_step_ms + interval_ms.max(quiet_ms)
     }
 
-    /// When the next allowance must be requested, unless a step has done that already.
+    /// The monotonic time at which to request the next allowance, which is one lookahead before `supply` expires. It is
+    /// `None` if a step has run since that time, or if the allowance has expired.
     fn renewal_ms(&self, supply: Supply, at: Moment) -> Option<u64> {
         let expires_ms = at.monotonic_ms + supply.issue_until_ms.checked_sub(at.now_ms)?;
         let renewal_ms = expires_ms.saturating_sub(self.site.lookahead_ms());

@@ -39,7 +39,7 @@ impl BillableShare {
         BillableShare { prior, billed: 0.0, known: 0.0 }
     }
 
-    /// Continues from stored counts.
+    /// Continues from stored counts. Implausible counts are ignored, so that the share starts from `prior` again.
     pub(super) fn restore(prior: f64, billed: f64, known: f64) -> Self {
         let mut share = BillableShare::new(prior);
         if billed.is_finite() && known.is_finite() && billed >= 0.0 && known >= billed {
@@ -73,7 +73,7 @@ impl BillableShare {
         *self = Self::restore(share, share * known, known);
     }
 
-    /// The probability, in [`MIN_BILLABLE_SHARE`] to 1.
+    /// The estimated billable share, from [`MIN_BILLABLE_SHARE`] to 1. The prior counts as [`SHARE_PRIOR`] placements.
     pub(super) fn mean(&self) -> f64 {
         ((SHARE_PRIOR * self.prior + self.billed) / (SHARE_PRIOR + self.known)).clamp(MIN_BILLABLE_SHARE, 1.0)
     }
@@ -97,6 +97,7 @@ pub(super) struct PeakShare {
 }
 
 impl PeakShare {
+    /// Raises the current period's peak to `share`. It first begins a new period if a hold time has passed.
     pub(super) fn observe(&mut self, share: f64, now_ms: u64, hold_ms: u64) {
         if now_ms.abs_diff(self.since_ms) >= hold_ms {
             *self = Self { peaks: [self.peaks[1], 0.0], since_ms: now_ms };

@@ -25,9 +25,11 @@ pub(super) struct ClaimedShare {
 }
 
 impl ClaimedShare {
-    /// Counts the offers and claims of a step that took `elapsed_ms`.
+    /// Adds the offers and claims of a step that took `elapsed_ms`. The older counts fade by the number of claims or by the
+    /// elapsed time, whichever fades them less.
     pub(super) fn observe(&mut self, offered: u64, claimed: u64, elapsed_ms: u64, flight_ms: u64) {
-        // The expected claims count too. Otherwise the share would never notice that claims have stopped.
+        // Fade by the expected claims if fewer have come. Otherwise the estimate would never notice that claims have
+        // stopped.
         let by_claims = (claimed as f64).max(offered as f64 * self.mean()) / MEMORY;
         // An offer and its claim may be reported in different steps, so the memory must span the time between them.
         let memory_min_ms = MEMORY_MIN_MS.min(flight_ms / FLIGHT_PART).max(1);

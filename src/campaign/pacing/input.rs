@@ -134,7 +134,8 @@ pub struct Holds {
 }
 
 impl Holds {
-    /// What the plan counts as spent for the tokens of closed allowances.
+    /// The money that the plan counts as spent for silent tokens: their expected late plays, and the plays whose reports
+    /// are missing.
     pub(super) fn silent_micros(&self) -> u64 {
         self.late_micros.saturating_add(self.missing_micros)
     }

@@ -52,6 +52,8 @@ impl Chances {
         Self { learned: Vec::new(), assumed: Vec::new(), billable_share: spec.expected_billable_share, now_ms }
     }
 
+    /// Estimates the chances from the late reports that the campaign's shard has seen. Without a late window, they are all
+    /// 0.
     pub(super) fn of(book: &Book, campaign: &CampaignState, now_ms: u64) -> Self {
         let window_ms = campaign.spec.late_window_ms.max(campaign.longest_late_window_ms);
         if window_ms == 0 {
@@ -83,54 +85,88 @@ impl Chances {
     }
 }
 
-/// For each age within the window, the chance that a token which is still silent will bill. `punctual` is the weight of the
-/// plays that were reported in time.
+/// What the shard has seen at one age, in shares of all silent tokens.
+struct KnownAge {
+    /// The share that is still unreported when it reaches this age.
+    reaching: f64,
+    /// The share whose plays are reported at this age.
+    played: f64,
+}
+
+/// What the shard has seen of the late reports of its silent tokens.
+struct Observed {
+    /// The ages that enough tokens have passed, youngest first.
+    ages: Vec<KnownAge>,
+    /// The share of the silent tokens that is still unreported after all those ages.
+    unreported: f64,
+}
+
+/// Computes, for each age within the late window, the chance that a token which is still silent will bill. It uses the
+/// shard's observations for the ages that enough tokens have passed, and assumptions for the older ages. `punctual` is the
+/// weight of the plays that were reported in time.
 fn chances(silences: &Silences, punctual: f64, spec: &Spec, window_ms: u64) -> Chances {
     let ages = ((spec.hold_ms + window_ms).div_ceil(PERIOD_MS) as usize + 1).min(PERIODS);
-    let all: f64 = silences.silent.iter().map(|count| *count as f64).sum();
+    let all_silent: f64 = silences.silent.iter().map(|count| *count as f64).sum();
+    let observed = observe_ages(silences, all_silent, ages);
 
-    // For each known age, the share of the silent tokens that reach it in silence, and the share that bill at it.
-    let mut known: Vec<(f64, f64)> = Vec::new();
-    let mut older = all;
-    // `left` is the share of the silent tokens that is still unreported at the current age.
-    let mut left = 1.0f64;
+    let assumed_billable_share = spec.expected_billable_share.max(ASSUMED_BILLABLE_SHARE);
+    // The placements are the silent tokens, plus those that were reported in time.
+    let placements_per_silent_token = 1.0 + punctual / assumed_billable_share / all_silent.max(PLAY as f64);
+    let mut assumed = assume_chances(ages, observed.unreported, assumed_billable_share, placements_per_silent_token);
+
+    // Go from the oldest known age to the youngest. The chance at an age is the share that bills at that age or later,
+    // divided by the share that reaches the age.
+    let after_known_ages = assumed.get(observed.ages.len()).map_or(0.0, |chance| chance * observed.unreported);
+    let mut learned = vec![0.0; observed.ages.len()];
+    let mut from_this_age = 0.0;
+    for (age, KnownAge { reaching, played }) in observed.ages.into_iter().enumerate().rev() {
+        let chance = |billing: f64| if reaching > 0.0 { (billing / reaching).min(1.0) } else { 0.0 };
+        from_this_age += played;
+        learned[age] = chance(from_this_age);
+        assumed[age] = chance(from_this_age + after_known_ages);
+    }
+
+    let punctual_plays_per_silent_token = assumed_billable_share * (placements_per_silent_token - 1.0);
+    let billable_share = (assumed[0] + punctual_plays_per_silent_token) / placements_per_silent_token;
+    Chances { learned, assumed, billable_share, now_ms: 0 }
+}
+
+/// Measures which share of the silent tokens is reported at each of the first `ages` ages. It stops at the first age that
+/// too few tokens have passed. `all_silent` is the weight of the silent tokens of all ages.
+fn observe_ages(silences: &Silences, all_silent: f64, ages: usize) -> Observed {
+    let mut known = Vec::new();
+    let mut older = all_silent;
+    let mut unreported = 1.0f64;
     for age in 0..ages {
         older -= silences.silent[age] as f64;
         if older < KNOWN_TOKENS * PLAY as f64 {
             break;
         }
-        // The tokens of exactly this age have had about half of their reports with this delay.
+        // Count the tokens of exactly this age by half, because they are halfway through the period on average.
         let exposed = older + silences.silent[age] as f64 / 2.0;
-        let played = (silences.played[age] as f64 / exposed).min(left);
-        known.push((left, played));
-        left = (left - played - silences.dropped[age] as f64 / exposed).max(0.0);
+        let played = (silences.played[age] as f64 / exposed).min(unreported);
+        known.push(KnownAge { reaching: unreported, played });
+        unreported = (unreported - played - silences.dropped[age] as f64 / exposed).max(0.0);
     }
+    Observed { ages: known, unreported }
+}
 
-    let billable_share = spec.expected_billable_share.max(ASSUMED_BILLABLE_SHARE);
-    // Estimate the placements for each silent token, which include those that were reported in time.
-    let placements_each = 1.0 + punctual / billable_share / all.max(PLAY as f64);
-    // Some placements are never reported. The rest of the unreported tokens is the share that is still awaited.
-    let awaited = (left - ASSUMED_UNREPORTED_SHARE * placements_each).max(0.0) / left.max(f64::MIN_POSITIVE);
-    let knows_delay = 1.0 - left / placements_each >= REPORTED_SHARE_MIN;
-    let ReportAges { full_ms, last_ms } = if 1.0 - left < LATE_SHARE_MIN { UNLIKELY_AGES } else { EXPECTED_AGES };
-    let assumed = |age: usize| {
-        let in_time = (last_ms - (age as u64 * PERIOD_MS) as f64) / (last_ms - full_ms);
-        billable_share * awaited * if knows_delay { in_time.clamp(0.0, 1.0) } else { 1.0 }
-    };
-    let mut assumed: Vec<f64> = (0..ages).map(assumed).collect();
-    let mut learned = vec![0.0; known.len()];
-    // Go from the oldest known age to the youngest. The chance at an age is the share that bills at that age or later,
-    // divided by the share that reaches it. `unseen` is the share that is assumed to bill after all known ages.
-    let unseen = assumed.get(known.len()).map_or(0.0, |chance| chance * left);
-    let mut later = 0.0;
-    for (age, (reaching, played)) in known.into_iter().enumerate().rev() {
-        let chance = |billing: f64| if reaching > 0.0 { (billing / reaching).min(1.0) } else { 0.0 };
-        later += played;
-        learned[age] = chance(later);
-        assumed[age] = chance(later + unseen);
+/// Returns a silent token's chance to bill for each of the first `ages` ages, assuming that its report is on its way.
+/// `unreported` is the share of the silent tokens that has no report after all known ages. Once the usual delay of reports
+/// is known, the chance falls with the age as [`ReportAges`] describes.
+fn assume_chances(ages: usize, unreported: f64, billable_share: f64, placements_per_silent_token: f64) -> Vec<f64> {
+    // Some placements are never reported. Only the rest of the unreported tokens is still awaited.
+    let never_reported = ASSUMED_UNREPORTED_SHARE * placements_per_silent_token;
+    let awaited = (unreported - never_reported).max(0.0) / unreported.max(f64::MIN_POSITIVE);
+    let knows_delay = 1.0 - unreported / placements_per_silent_token >= REPORTED_SHARE_MIN;
+    let ReportAges { full_ms, last_ms } = if 1.0 - unreported < LATE_SHARE_MIN { UNLIKELY_AGES } else { EXPECTED_AGES };
+    let mut chances = Vec::with_capacity(ages);
+    for age in 0..ages {
+        let age_ms = (age as u64 * PERIOD_MS) as f64;
+        let age_factor = if knows_delay { ((last_ms - age_ms) / (last_ms - full_ms)).clamp(0.0, 1.0) } else { 1.0 };
+        chances.push(billable_share * awaited * age_factor);
     }
-    let billable_share = (assumed[0] + billable_share * (placements_each - 1.0)) / placements_each;
-    Chances { learned, assumed, billable_share, now_ms: 0 }
+    chances
 }
 
 #[cfg(test)]

@@ -9,9 +9,9 @@
 use super::{DaySpend, Holds, Pacer, Settings, life};
 use crate::{day::DAY_MS, explain::LEAD_MAX, goal::Goal, score::Throttle, traffic::hour_of_week};
 
-/// The factor on the time that the plan leaves at the end for returning money. See `horizon_ms`. A higher factor spends
+/// The factor on the time that the plan leaves at its end for spending unbilled money again. A higher factor spends
 /// more of the budget, and a lower one spends it on better opportunities.
-const TAIL: f64 = 0.8;
+const RESPEND_FACTOR: f64 = 0.8;
 
 /// The plan accepts that a small campaign ends this many plays short on average.
 const MISSED_PLAYS: f64 = 0.05;
@@ -55,12 +55,14 @@ const SURGE_DIP: f64 = 0.5;
 /// Each node uses the throttle's credit by itself. A follower uses it twice before the leader's answer reflects its wins.
 const USES_PER_NODE: usize = 2;
 
-/// The factor from the throttle in a campaign's weights to that of all these nodes together.
+/// How many times this many nodes can use the throttle's credit in one set of weights. Each node's throttle is the
+/// campaign's whole throttle divided by this number.
 pub fn uses_of_credit(nodes: usize) -> f32 {
     if nodes > 1 { (USES_PER_NODE * nodes) as f32 } else { 1.0 }
 }
-/// The leader gives other nodes this many tokens beyond the credit, because they often bid with a credit that one take has
-/// used up since. Without them it refused 4 % of the claims for small budgets on three nodes.
+
+/// The leader gives other nodes this many tokens beyond the throttle's credit, because they often bid with weights that are
+/// one take out of date. Without these tokens, the leader refused 4 % of the claims for small budgets on three nodes.
 const SPARE_TOKENS: f32 = 2.0;
 
 /// The plan since the campaign's latest change, at one moment. Amounts are in plays.
@@ -124,7 +126,8 @@ impl Pacer {
         Plan { pacer: self, settings, settled_micros: spend.settled_micros, holds: spend.holds }
     }
 
-    /// Whether the caps of this `day` and all later ones allow at least one play more than the rest of the budget pays for.
+    /// Whether the daily caps leave room to catch up later. They do if the rest of this `day`'s cap and the caps of all
+    /// later days exceed the rest of the budget by at least one play.
     fn has_slack(&self, day: &Plan<'_>) -> bool {
         let later_days = self.settings.end_ms.saturating_sub(day.settings.end_ms).div_ceil(DAY_MS);
         let caps_micros = day.left_micros() + later_days as f64 * day.settings.goal.amount() as f64;
@@ -149,26 +152,29 @@ impl Pacer {
         Throttle { credit: all.credit / uses, credit_per_ms: all.credit_per_ms / uses, ..all }
     }
 
-    /// How often the nodes can use a credit in the weights before they get new ones.
+    /// How many times the campaign's nodes can use the throttle's credit or the protection credit before they get new
+    /// weights.
     pub(super) fn uses_of_credit(&self) -> f32 {
         uses_of_credit(self.nodes)
     }
 
-    /// Limits how many tokens the leader may have issued since this step when another node asks it for one.
+    /// Returns the limit on the tokens issued since this step, beyond which the leader refuses the claims of other nodes.
     ///
-    /// A node may win one bid with any credit, however small its part is. Without this limit, a small budget could
+    /// A node may win one bid however small its part of the throttle's credit is. Without this limit, a small budget could
     /// therefore run ahead by one play for each node.
     pub fn token_throttle(&self) -> Throttle {
         if self.nodes > 1 { self.throttle_of_all(SPARE_TOKENS) } else { Throttle::OPEN }
     }
 
-    /// Whether the throttle's lead has a whole play for each of these nodes. Otherwise only the leader can keep the
-    /// campaign to its plan, so it must issue all tokens.
+    /// Whether the budget is large enough to give this many nodes their own allowances. The lead that the throttle allows
+    /// must be at least one play for each node. Otherwise only the leader can keep the campaign to its plan, and it issues
+    /// all tokens.
     pub fn is_divisible(&self, nodes: usize) -> bool {
         self.plans().all(|plan| LEAD * self.plays(plan.settings.goal.amount() as f64) >= nodes as f64)
     }
 
-    /// Limits the wins of all nodes together. The `spare` wins do not count after a surge.
+    /// Returns the strictest limit on the wins of all nodes together, among each plan's usual throttle and surge throttle.
+    /// `spare` extra wins are added to the usual throttles only.
     fn throttle_of_all(&self, spare: f32) -> Throttle {
         let mut strictest = Throttle::OPEN;
         for plan in self.plans() {
@@ -184,12 +190,13 @@ impl Pacer {
     }
 
     /// How long a token's money stays reserved on average. By Little's law, that is the reserved money divided by the rate
-    /// at which it is issued. Early outcomes make the time short, and the closing of the allowance limits it.
+    /// at which tokens are issued. The result is at most the time for which an unreported token keeps its money. With
+    /// batched traffic, the result is in the plan's time, which runs faster than the clock during a batch.
     pub(super) fn turn_ms(&self) -> f64 {
         let longest_ms = self.settings.escrow_ms(self.life_ms()) as f64;
         if let Some(batches) = self.traffic.batches() {
             let longest_ms = longest_ms.min(self.settings.escrow_ms(life::in_batch_ms(batches)) as f64);
-            // The plan's time passes faster during a batch, and the money of a batch is back before the next one.
+            // Convert to the plan's time, in which a batch lasts a whole period. The money is free again by the next batch.
             return (longest_ms * batches.period_ms / batches.batch_ms).min(batches.period_ms.max(longest_ms));
         }
         let out_micros = self.last.holds.pending_micros();
@@ -226,10 +233,11 @@ impl Plan<'_> {
         })
     }
 
-    /// Tokens that the plan hands out within `life_ms`.
+    /// How many tokens the plan issues within the next `life_ms`. The remaining money is spread over the expected traffic
+    /// until the horizon, and each token counts with the money that it is expected to bill.
     pub(super) fn tokens_within(&self, life_ms: u64) -> u64 {
         let now_ms = self.reached_ms(self.pacer.last.now_ms);
-        // During a batch, the plan's time passes faster than the clock's.
+        // Convert the life to the plan's time, in which one batch lasts a whole period.
         let life_ms = match self.pacer.traffic.batches() {
             Some(batches) => life_ms.max(((life_ms as f64 / batches.batch_ms).min(1.0) * batches.period_ms) as u64),
             None => life_ms,
@@ -248,19 +256,20 @@ impl Plan<'_> {
         if takes > 0.0 { (remaining_ms / takes).min(remaining_ms) } else { remaining_ms }
     }
 
-    /// When the plan aims to have spent the budget. That is before the end of the flight, because the money of unbilled
-    /// placements returns late and needs time to be spent again.
+    /// The time by which the plan aims to have spent the budget. That is before the end of the flight, because the money of
+    /// unbilled placements is given back late and needs time to be spent again.
     pub(super) fn horizon_ms(&self, now_ms: u64) -> u64 {
         let share = self.pacer.share.mean();
-        // Each round bills this share of the reserved money. A lower share needs more rounds to spend the rest.
-        let last_parts_ms = TAIL * self.pacer.turn_ms() * (1.0 - share) / share;
+        // Money is reserved (1 - share) / share further times on average before it bills, and each time takes `turn_ms`.
+        // With a billable share of 0.2, for example, that is four further times.
+        let respend_ms = RESPEND_FACTOR * self.pacer.turn_ms() * (1.0 - share) / share;
         let last_plays_ms = self.last_plays_ms();
         let flight_ms = self.settings.flight_ms() as f64;
         let remaining_ms = self.settings.flight_left_ms(now_ms) as f64;
         let spare_ms = match self.pacer.traffic.batches() {
-            // A batch cannot reserve the same money twice, so each round takes a whole batch.
-            Some(batches) => last_parts_ms.min(flight_ms / 2.0).max(last_plays_ms) + BATCH_DOUBT * batches.period_ms,
-            None => last_parts_ms.min(remaining_ms / 2.0).max(last_plays_ms),
+            // With batches, each new reservation must wait for the next batch. Also allow for a smaller last batch.
+            Some(batches) => respend_ms.min(flight_ms / 2.0).max(last_plays_ms) + BATCH_DOUBT * batches.period_ms,
+            None => respend_ms.min(remaining_ms / 2.0).max(last_plays_ms),
         };
         self.settings.end_ms - spare_ms.min(remaining_ms) as u64
     }
@@ -275,7 +284,8 @@ impl Plan<'_> {
         // The last few plays matter less to a larger budget.
         let needed_ms = tries * escrow_ms / (1.0 + plays / FEW_PLAYS);
 
-        // That time assumes that each try holds its money as long as possible, so it would often take the whole flight.
+        // Limit the result to a small part of the flight. `needed_ms` assumes that each try keeps its money reserved for as
+        // long as possible, so it would often be the whole flight.
         let flight_ms = self.settings.flight_ms() as f64;
         let all_plays = self.pacer.plays(self.settings.goal.amount() as f64);
         let fits_a_try = escrow_ms <= LAST_PLAYS_SHARE * flight_ms;
@@ -283,7 +293,9 @@ impl Plan<'_> {
         needed_ms.min(flight_share.max(LAST_PLAYS / all_plays) * flight_ms)
     }
 
-    /// What issued tokens may cost per opportunity from now on. It is `None` while nothing is known of the traffic.
+    /// The money that this plan may reserve for tokens per opportunity from now on. It spreads the remaining money over the
+    /// opportunities until the horizon, and corrects for a lead or a lag. It is `None` while nothing is known of the
+    /// traffic.
     fn rho_micros(&self, now_ms: u64) -> Option<f64> {
         let traffic = &self.pacer.traffic;
         let reached_ms = self.reached_ms(now_ms);
@@ -292,14 +304,14 @@ impl Plan<'_> {
         let even_micros = self.left_micros() / expected.max(1.0) / self.pacer.share.mean();
         let planned_micros = even_micros * self.course(reached_ms).haste();
 
-        // The same money cannot be reserved again before it has returned. With a faster plan, the money would run out
-        // now and then, and chance instead of value would decide which opportunities are bought.
-        let mut until_return = traffic.expected(reached_ms, reached_ms + self.pacer.turn_ms() as u64)?;
+        // Limit the rate so that the unbilled money lasts until reserved money is given back. At a higher rate the money
+        // would run out now and then, and chance instead of value would decide which opportunities are bought.
+        let mut opportunities_per_turn = traffic.expected(reached_ms, reached_ms + self.pacer.turn_ms() as u64)?;
         if traffic.batches().is_some() {
-            until_return = until_return.min(expected);
+            opportunities_per_turn = opportunities_per_turn.min(expected);
         }
         let unbilled_micros = self.settings.goal.amount().saturating_sub(self.settled_micros + self.holds.late_micros);
-        Some(planned_micros.min(unbilled_micros as f64 / until_return.max(1.0)))
+        Some(planned_micros.min(unbilled_micros as f64 / opportunities_per_turn.max(1.0)))
     }
 
     /// The rate of plays that would spend the rest of the budget by the end of the flight, at this hour of the week.
@@ -310,7 +322,8 @@ impl Plan<'_> {
         self.pacer.plays(self.left_micros()) * shape.weight(hour_of_week(now_ms)) / rest.max(1.0)
     }
 
-    /// Compares the spend with the plan at this time.
+    /// Returns the plan's total plays, the plays that are due by `now_ms`, and the plays that are billed or expected to
+    /// bill.
     fn course(&self, now_ms: u64) -> Course {
         let plays = self.pacer.plays(self.settings.goal.amount().saturating_sub(self.settings.plan_from_micros) as f64);
         let shape = self.pacer.traffic.shape();
@@ -320,7 +333,9 @@ impl Plan<'_> {
         Course { plays, due: plays * part, done: plays - self.pacer.plays(self.left_micros()) }
     }
 
-    /// Limits the wins of all nodes together, so that the expected plays stay within [`LEAD`] of the course.
+    /// Limits the wins of all nodes together, so that the expected plays exceed the due ones by at most the share [`LEAD`]
+    /// of the plan. The throttle's credit grows as further plays become due. There is no limit once that lead covers the
+    /// whole plan.
     fn throttle(&self) -> Throttle {
         let at_ms = self.pacer.last.now_ms.max(self.settings.plan_starts_ms());
         // A batch may spend all that is due until the next one.
@@ -343,17 +358,20 @@ impl Plan<'_> {
         Throttle { at_ms, credit, credit_per_ms: (plays_per_ms / plays_per_win) as f32 }
     }
 
-    /// A stricter limit for a campaign whose traffic has surged. A surge distorts the learned week and the learned
-    /// billable share, so this limit relies on neither. It also ignores the earlier horizon.
+    /// Limits the wins of all nodes after a surge of traffic, so that the billed plays lead the plan by at most
+    /// [`SURGE_LEAD`].
     ///
-    /// With steady traffic it would only do harm. It lowered the value ratio of small budgets from 0.71 to 0.66.
+    /// A surge distorts the learned shape of the week and the learned billable share. This limit therefore uses the prior
+    /// shape and the recent peak of the share, and plans until the end of the flight instead of the horizon. It does not
+    /// apply to steady traffic, where it made small budgets buy worse opportunities (a value ratio of 0.66 instead of
+    /// 0.71).
     fn surge_throttle(&self) -> Throttle {
         let pacer = self.pacer;
         let settings = Settings { daily_cap_micros: 0, ..self.settings };
         let plays = pacer.plays(settings.goal.amount() as f64);
         let share = pacer.peak_share.at_least(pacer.share.mean());
-        // The start of a large campaign is a surge too, but no earlier traffic shows it. Its skips arrive before its streams,
-        // so the learned share dips instead.
+        // Also treat a dip of the billable share as a surge. That detects the start of a large campaign, which has no
+        // earlier traffic to compare with, but whose skips arrive before its streams.
         let has_surged = pacer.surge.was_seen() || pacer.share.mean() < SURGE_DIP * share;
         if !has_surged || plays <= 1.0 || pacer.traffic.batches().is_some() {
             return Throttle::OPEN;
@@ -361,7 +379,7 @@ impl Plan<'_> {
         let shape = pacer.traffic.prior();
         let at_ms = pacer.last.now_ms.max(settings.plan_starts_ms());
         let planned = pacer.plays(settings.planned_micros(shape, at_ms) as f64);
-        // A cell bids while any credit is left, so its last win exceeds the credit by up to one play.
+        // Subtract one play, because a cell still bids while any fraction of the throttle's credit is left.
         let allowed = planned + (SURGE_LEAD * plays).max(SURGE_LEAD_PLAYS) - 1.0;
         if allowed >= plays {
             return Throttle::OPEN;
@@ -373,7 +391,7 @@ impl Plan<'_> {
         let room = allowed - pacer.plays(self.settled_micros as f64 + self.holds.silent_micros() as f64) - billing;
         let plays_per_ms =
             (plays - planned) * shape.weight(hour_of_week(at_ms)) / shape.mass(at_ms, settings.end_ms).max(1.0);
-        // The credit is not divided by the billable share, because every new placement may bill.
+        // The throttle's credit is not divided by the billable share, because every new placement may bill.
         Throttle { at_ms, credit: room as f32, credit_per_ms: plays_per_ms as f32 }
     }
 }
@@ -388,7 +406,8 @@ impl Course {
         if window >= plays - due || done >= plays {
             return 1.0;
         }
-        // The second factor takes out what an even rate already corrects over the rest of the flight.
+        // The first factor makes up the difference within `window` plays. The ratio after it avoids correcting twice,
+        // because the even rate already spreads the difference over the rest of the flight.
         let haste = (1.0 + (due - done) / window) * (plays - due) / (plays - done);
         haste.clamp(HASTE_MIN, HASTE_MAX)
     }

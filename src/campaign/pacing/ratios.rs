@@ -59,18 +59,13 @@ pub(super) struct Ratios {
 }
 
 impl Ratios {
-    /// Counts opportunities of this mean price; `ratios` are samples of their value per micro. An opportunity that is not
-    /// sampled must enter the mean with a price of 0.
+    /// Adds `count` opportunities to the histogram, and lets the older ones fade. Their money, `count × price_micros`, is
+    /// divided evenly among `ratios`, which are samples of their value per micro. The caller must leave the money of
+    /// opportunities that no boost could win out of the mean `price_micros`.
     ///
-    /// Returns whether it has discarded all earlier opportunities. That happens when far too few pass the threshold, as
-    /// after some requests with unusually high relevance. Their memory would otherwise stop delivery for a long time.
+    /// Returns whether the histogram was outdated, and has therefore discarded all earlier opportunities.
     pub(super) fn observe(&mut self, ratios: &[f32], count: f64, price_micros: f64) -> bool {
-        // An opportunity without value never passes, so it belongs in no bin.
-        let valued = || ratios.iter().filter(|ratio| **ratio > 0.0).map(|ratio| f64::from(ratio.min(f32::MAX)));
-        for ratio in valued() {
-            let passed = if ratio > self.threshold { PASS_WEIGHT } else { 0.0 };
-            self.shortfall = (self.shortfall + self.share.min(SHORTFALL_STEP_MAX) - passed).max(0.0);
-        }
+        self.add_shortfall(ratios);
         let is_outdated = self.shortfall > SHORTFALL_MAX;
         if is_outdated {
             *self = Self::default();
@@ -80,12 +75,24 @@ impl Ratios {
         self.scale(keep as f32);
         self.count = self.count * keep + count;
         let micros_per_sample = (count * price_micros / ratios.len() as f64) as f32;
-        for ratio in valued() {
+        for ratio in positive_ratios(ratios) {
             self.add(ratio.ln(), micros_per_sample);
         }
+        // Drop the highest bins once almost all of their money has faded.
         let faded = FADED * self.bins.iter().map(|bin| bin.micros).sum::<f32>();
         while self.bins.pop_if(|bin| bin.micros <= faded).is_some() {}
         is_outdated
+    }
+
+    /// Adds to the shortfall if fewer of these samples pass the threshold than expected, and reduces it otherwise.
+    ///
+    /// A large shortfall shows that the histogram is outdated, as after some requests with unusually high relevance. Those
+    /// requests would otherwise keep the threshold too high, and stop delivery for a long time.
+    fn add_shortfall(&mut self, ratios: &[f32]) {
+        for ratio in positive_ratios(ratios) {
+            let passed = if ratio > self.threshold { PASS_WEIGHT } else { 0.0 };
+            self.shortfall = (self.shortfall + self.share.min(SHORTFALL_STEP_MAX) - passed).max(0.0);
+        }
     }
 
     /// Adds money at this logarithm of a ratio. The bins grow and move so that they always contain the highest ratio.
@@ -98,7 +105,7 @@ impl Ratios {
         let below = (-number as usize).min(BINS - self.bins.len());
         let above = (number as usize + 1).saturating_sub(self.bins.len());
         if below + above > 0 {
-            // Every campaign with traffic has bins, and few are added after the first steps.
+            // Reserve no spare capacity, because every campaign with traffic has bins and rarely adds more.
             self.bins.reserve_exact(below + above);
             self.bins.splice(..0, std::iter::repeat_n(Bin::default(), below));
             self.bins.resize(self.bins.len() + above, Bin::default());
@@ -115,6 +122,7 @@ impl Ratios {
         bin.places += micros * at.fract() as f32;
     }
 
+    /// Multiplies the money in all bins by `factor`.
     fn scale(&mut self, factor: f32) {
         for Bin { micros, places } in &mut self.bins {
             *micros *= factor;
@@ -170,7 +178,8 @@ impl Ratios {
         Parts { from: self.from, first: 0, bins: self.bins.clone(), count: self.count }
     }
 
-    /// Continues from stored parts; `None` if they make no sense.
+    /// Restores the histogram from a checkpoint. Returns `None` if the stored numbers are invalid, or if an older program
+    /// has piled most of the money into an outermost bin.
     pub(super) fn restore(Parts { from, first, bins, count }: Parts) -> Option<Self> {
         let sound = from.is_finite() && count.is_finite() && count > 0.0;
         let fits = !bins.is_empty() && first.checked_add(bins.len()).is_some_and(|end| end <= BINS);
@@ -188,6 +197,11 @@ impl Ratios {
         let from = from + WIDTH * first as f64;
         Some(Ratios { from, bins, count, share: 1.0, ..Self::default() })
     }
+}
+
+/// The samples above 0, each limited to a finite number. An opportunity without value never passes, so it belongs in no bin.
+fn positive_ratios(ratios: &[f32]) -> impl Iterator<Item = f64> {
+    ratios.iter().filter(|ratio| **ratio > 0.0).map(|ratio| f64::from(ratio.min(f32::MAX)))
 }
 
 /// What is stored of [`Ratios`].

@@ -114,7 +114,8 @@ impl SilenceWatch {
         &self.read
     }
 
-    /// The estimate for a campaign of this book. `day` is the current one, if the campaign has days of its own.
+    /// Returns the current estimate of the campaign's silent tokens. It reads the book if a reading is due or the day has
+    /// changed, and otherwise adjusts the latest reading. `day` is the current day, if the campaign has days of its own.
     pub(super) fn update(&mut self, book: &Book, campaign: &CampaignState, day: Option<u32>, now_ms: u64) -> Silence {
         let spec = &campaign.spec;
         if day != self.day || self.is_due(campaign, now_ms) {
@@ -135,7 +136,8 @@ impl SilenceWatch {
         }
     }
 
-    /// Whether it is time to read the book again.
+    /// Whether to read the book again. A reading is due after the regular interval, after the campaign's first expired
+    /// token, after many expired tokens, and before the book forgets an allowance that has not been read.
     fn is_due(&self, campaign: &CampaignState, now_ms: u64) -> bool {
         let spec = &campaign.spec;
         let flight_ms = spec.end_ms.saturating_sub(spec.start_ms);
@@ -157,13 +159,14 @@ impl SilenceWatch {
         count(&campaign.counters).saturating_sub(count(&self.counters))
     }
 
-    /// Makes a new estimate from the campaign's closed allowances, as of `self.at_ms`.
+    /// Makes a new estimate from the campaign's closed allowances, as of `self.at_ms`. It also moves the tokens that can no
+    /// longer bill into `self.past`, and computes the deadline of the next reading.
     fn read_book(&mut self, book: &Book, campaign: &CampaignState) -> Silence {
         let now_ms = self.at_ms;
         let spec = &campaign.spec;
         let has_silence = campaign.counters.ever_expired() > 0;
         let chances = if has_silence { Chances::of(book, campaign, now_ms) } else { Chances::none(spec, now_ms) };
-        // Completely reported allowances close early. They count only once the others of their time have closed too.
+        // Read only up to the earliest open allowance. Fully reported allowances close early, and would bias the shares.
         let open_until_ms = campaign.open.values().filter_map(|open| open.bills_until_ms()).min().unwrap_or(u64::MAX);
         let closed_until_ms = now_ms.min(open_until_ms - 1);
         // An opt-in has no plan that missing reports could mislead.
@@ -208,7 +211,7 @@ impl SilenceWatch {
         campaign: &CampaignState,
         until_ms: u64,
     ) -> Vec<ClosedTokens> {
-        // The book drops an allowance at the end of its late window, so the last reading must come before that.
+        // Treat tokens as final a little before their late window ends, because the book drops their allowance at that end.
         let early_ms = READING_INTERVAL_MAX_MS.min(campaign.spec.late_window_ms / 8);
         let final_ms = |of: &ClosedTokens| of.bills_until_ms.saturating_sub(if of.has_window { early_ms } else { 0 });
         let past = &mut self.past;
@@ -259,6 +262,7 @@ impl Counters {
     }
 }
 
+/// Converts the tokens of one closed allowance into a cohort.
 fn cohort(of: &ClosedTokens) -> Cohort {
     let [tokens, silent, billed] = [of.tokens, of.silent, of.billed].map(u64::from);
     Cohort { from_ms: of.issued_ms, until_ms: of.issued_ms, tokens, silent, billed }
@@ -276,6 +280,9 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    /// Adds up what the silent tokens are expected to bill late, in total and for this `day`, and the price of the plays
+    /// whose reports are missing. If reports have stalled or often come late, the result also has the billable share that
+    /// the pacer must use.
     fn estimate(&self, day: Option<u32>) -> Silence {
         let CampaignState { spec, counters, .. } = self.campaign;
         let share = self.share_outside_gaps();
@@ -283,6 +290,8 @@ impl Reading<'_> {
         let mut late_today_micros = 0.0;
         let mut learned_micros = 0.0;
         for tokens in self.billable.iter().filter(|tokens| tokens.silent > 0) {
+            // A gap's tokens count with all its missing plays while its reports are awaited, and then only with the chance
+            // that the shard has observed. Other tokens count with the usual chance for their age.
             let chance = match self.watermark.gap_at(tokens.issued_ms) {
                 Some(gap) if self.awaits_backlog(gap, tokens.issued_ms) => self.chance_in(gap, share),
                 Some(_) => self.chances.learned(tokens.issued_ms),
@@ -324,14 +333,16 @@ impl Reading<'_> {
         if self.watermark.is_stalled() { self.watermark.gaps.last() } else { None }
     }
 
-    /// Estimates the plays among tokens of which `billed` were billed. The book does not distinguish an unfunded play from a
-    /// released token, so the campaign's unfunded plays are spread evenly over all its billed ones.
+    /// Estimates the reported plays of a group of tokens from its `billed` plays, by adding a share of unfunded plays. For
+    /// example, if the campaign has 10 unfunded plays for 100 billed ones, 20 billed plays give 22. The book records only
+    /// the campaign's total of unfunded plays, and not their tokens.
     fn plays(&self, billed: u64) -> f64 {
         let counters = &self.campaign.counters;
         billed as f64 * (1.0 + counters.unfunded as f64 / counters.billed.max(1) as f64)
     }
 
-    /// The billable share of the latest tokens that are in no gap.
+    /// Estimates the billable share from the latest tokens that are in no gap, including their expected late plays. The
+    /// shard's billable share serves as the prior.
     fn share_outside_gaps(&self) -> KnownShare {
         let billable = self.billable.iter().map(|tokens| (cohort(tokens), self.chances.assumed(tokens.issued_ms)));
         let all = self.past.cohorts.iter().map(|cohort| (*cohort, 0.0)).chain(billable);
@@ -347,7 +358,7 @@ impl Reading<'_> {
         let counters = &self.campaign.counters;
         let prior = if 2 * counters.billed_late > counters.billed { LATE_SHARE_PRIOR } else { SHARE_PRIOR };
         let blended = |prior: f64| (plays + prior * self.chances.billable_share) / (tokens + prior);
-        // A long outage of the reports lowers the shard's share too. That share must then not outweigh the campaign's own.
+        // After a long outage, use the lighter prior if that gives a higher share. The outage lowers the shard's share too.
         let is_long = self.current_gap().is_some_and(|gap| self.now_ms.saturating_sub(gap.from_ms) >= LONG_STALL_MS);
         let share = if is_long { blended(prior).max(blended(SHARE_PRIOR)) } else { blended(prior) };
         KnownShare { share: share.min(1.0), tokens }
@@ -369,15 +380,20 @@ impl Reading<'_> {
         f64::from(tokens.silent) * self.chances.learned(tokens.issued_ms)
     }
 
-    /// The share of a gap's expected plays that is neither reported nor likely to be, by what the shard has seen.
+    /// The share of a gap's expected plays for which there is no evidence: `(unreported - learned) / expected`.
+    ///
+    /// For example, a gap should have 80 plays, and 20 are reported. If the delays that the shard has seen predict 40 of
+    /// the other 60, the share is 20 / 80.
     fn assumed_share(&self, gap: &Cohort, known: KnownShare) -> f64 {
         let within = self.billable.iter().filter(|tokens| (gap.from_ms..=gap.until_ms).contains(&tokens.issued_ms));
         let learned: f64 = within.map(|tokens| self.learned_plays(tokens)).sum();
-        let assumed = gap.silent as f64 * self.chance_in(gap, known) - learned;
-        (assumed / (gap.tokens as f64 * known.share).max(1.0)).clamp(0.0, 1.0)
+        let unreported = gap.silent as f64 * self.chance_in(gap, known);
+        let expected = gap.tokens as f64 * known.share;
+        ((unreported - learned) / expected.max(1.0)).clamp(0.0, 1.0)
     }
 
-    /// Whether the reports of the tokens in this gap that were issued at `issued_ms` are still expected.
+    /// Whether reports are still expected for the gap's tokens that were issued at `issued_ms`. The wait ends when the
+    /// tokens are too old, or when later tokens are reported normally and the gap ended long enough ago.
     fn awaits_backlog(&self, gap: &Cohort, issued_ms: u64) -> bool {
         let wait_ms = BACKLOG_WAIT_MS.min(self.campaign.spec.end_ms.saturating_sub(gap.until_ms) / BACKLOG_WAIT_PART);
         let is_overdue = self.watermark.has_passed(gap) && self.now_ms.saturating_sub(gap.until_ms) >= wait_ms;
@@ -389,6 +405,7 @@ impl Reading<'_> {
         let from_ms = self.now_ms.saturating_sub(MISSING_MAX_MS);
         let mut plays = 0.0;
         for cohort in self.past.cohorts.iter().filter(|cohort| cohort.until_ms > self.watermark.at_ms.max(from_ms)) {
+            // Count only the part of the cohort that is younger than `MISSING_MAX_MS`.
             let recent_part = (cohort.until_ms - from_ms) as f64 / (cohort.until_ms - cohort.from_ms).max(1) as f64;
             let chance = self.watermark.gap_at(cohort.until_ms).map_or(0.0, |gap| self.chance_in(gap, known));
             plays += cohort.silent as f64 * chance * recent_part.min(1.0);

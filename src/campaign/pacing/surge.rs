@@ -16,7 +16,8 @@ pub(super) struct Surge {
 }
 
 impl Surge {
-    /// Counts the opportunities of a time in which the `expected` number should have come.
+    /// Adds the opportunities beyond [`USUAL_MAX`] times the `expected` number to the excess. Lower traffic reduces the
+    /// excess, unless a surge has already been found.
     pub(super) fn observe(&mut self, opportunities: u64, expected: f64) {
         if !self.was_seen() {
             self.excess = (self.excess + opportunities as f64 - USUAL_MAX * expected).max(0.0);

@@ -47,6 +47,7 @@ impl Cohort {
         1.0 - self.silent as f64 / self.tokens as f64
     }
 
+    /// Whether the cohort spans more time than a daily pause of the reports could explain.
     pub(super) fn is_lasting(&self) -> bool {
         self.until_ms - self.from_ms >= LASTING_MS
     }
@@ -147,7 +148,8 @@ impl Watermark {
     }
 }
 
-/// The share of reported tokens that is usual for these cohorts. See [`BETTER_PART`].
+/// Returns the usual share of reported tokens. It goes through the cohorts from the best reported one downwards, and takes
+/// the share of the cohort at which [`BETTER_PART`] of all weight is reached.
 fn usual_share(cohorts: &[Cohort], now_ms: u64, memory_ms: f64) -> f64 {
     let mut shares: Vec<(f64, f64)> =
         cohorts.iter().map(|cohort| (cohort.reported_share(), cohort.weight(now_ms, memory_ms))).collect();

@@ -1,4 +1,8 @@
 //! Picks the winners among the bids for a slate.
+//!
+//! The paid bids compete in a first round, and the opt-ins in a second one. In each round the best candidate faces the least
+//! relevant track that may be displaced, the second best faces the next one, and so on. The relevance of that track is the
+//! candidate's *hurdle*, which its boosted relevance must exceed.
 
 use super::organic::{Organic, rank};
 use crate::merge::Bid;
@@ -59,7 +63,8 @@ pub struct Contest {
 }
 
 impl Organic {
-    /// Lets at most `room` candidates enter the slate. No bid may be for an organic candidate.
+    /// Runs the round of the paid bids, in which at most `room` candidates enter the slate. They displace the least relevant
+    /// tracks that are neither protected nor kept by a proposal. No bid may be for a candidate that plays without promotion.
     pub fn contest(
         &self,
         relevances: &[f64],
@@ -104,6 +109,7 @@ impl Organic {
     }
 }
 
+/// The value with which a bid's candidate ranks: relevance × (1 + boost).
 pub(super) fn boosted(relevances: &[f64], bid: &Bid) -> f64 {
     relevances[bid.candidate as usize] * (1.0 + bid.score)
 }
@@ -126,8 +132,8 @@ fn contenders(relevances: &[f64], bids: &[Bid]) -> Vec<Contender> {
 }
 
 impl Contest {
-    /// Lets opt-ins take what the paid winners have left of the slate and of `room`. They displace no track that
-    /// `is_spared`.
+    /// Runs the second round, in which opt-ins get the positions and the `room` that the paid winners have left. They
+    /// displace no track for whose position `is_spared` returns true.
     pub fn admit_opt_ins(
         &mut self,
         relevances: &[f64],
@@ -141,7 +147,9 @@ impl Contest {
         self.opt_in_cutoffs = self.play_round(Round::OptIns, relevances, bids, &hurdles, room);
     }
 
-    /// Adds winners that displace the tracks with the relevances `hurdles`, until there are `room` winners in all.
+    /// Adds the winners of one round, until the contest has `room` winners or a candidate fails its hurdle. It also records
+    /// how many tracks stood in the way of promotion, which decides the charges for protection. Returns the values that the
+    /// round's winners and losers had to beat.
     fn play_round(&mut self, round: Round, relevances: &[f64], bids: &[Bid], hurdles: &[f64], room: usize) -> Cutoffs {
         let contenders = contenders(relevances, bids);
         let earlier = self.winners.len();
@@ -151,10 +159,10 @@ impl Contest {
         assert!(self.winners.len() <= room && entered <= hurdles.len(), "each winner has room and displaces a track");
 
         let in_the_way = if round == Round::OptIns {
-            // Opt-ins always have further candidates, and their ceiling does not allow for all of them.
+            // Count at most one track beyond the winners. Opt-ins always have more candidates than their ceiling allows.
             earlier + unhindered.min(entered + 1)
         } else if unhindered > entered {
-            // Each track that the next paid candidate beats has kept it out.
+            // Protection has kept a paid candidate out, so count every track that this candidate would have beaten.
             unhindered.max(self.rising.partition_point(|relevance| *relevance < cutoffs.of_winners))
         } else {
             unhindered
@@ -162,7 +170,7 @@ impl Contest {
         self.contested = self.contested.max(in_the_way);
         self.keeps_out |= unhindered > entered;
 
-        // Every campaign whose own boost is enough competes for a track that has entered.
+        // Choose the winning campaign of each new track, by `Bid::prevails`, among all bids whose own boost is enough.
         for bid in bids {
             let Some(at) = self.winner_position(bid.candidate) else { continue };
             let is_enough = boosted(relevances, bid) > cutoffs.of_winners;
@@ -189,7 +197,9 @@ impl Contest {
         next - earlier
     }
 
-    /// Makes each contender a winner in turn, until one fails to beat its hurdle or finds no room.
+    /// Makes each contender a winner in turn, until one fails to beat its hurdle or finds no room. With a proposal, a
+    /// contender need not beat its hurdle, because the ranker's model has chosen it. Returns the values that winners and
+    /// losers had to beat.
     fn admit(&mut self, contenders: &[Contender], hurdles: &[f64], room: usize) -> Cutoffs {
         let mut entered = 0;
         let mut lowest_in = f64::INFINITY;
@@ -209,7 +219,7 @@ impl Contest {
             highest_out = hurdles[entered];
             entered += 1;
         }
-        // A loser could displace the next track, or take the place of the weakest winner.
+        // To enter, a loser would have to beat either the next hurdle or the weakest winner.
         let next_hurdle = hurdles.get(entered).copied().unwrap_or(f64::INFINITY);
         Cutoffs { of_losers: lowest_in.min(next_hurdle), of_winners: highest_out }
     }
@@ -223,9 +233,11 @@ impl Contest {
         self.unprotected[..room.min(self.displaceable)].iter().map(|track| track.relevance).collect()
     }
 
-    /// The same for opt-ins. The list is empty without a second round.
+    /// The relevances of the tracks that the first, the second and each further winning opt-in displaces. The list is empty
+    /// if the contest has no second round.
     ///
-    /// An opt-in displaces no track that ranks above a paid winner, because no paid campaign could have displaced it either.
+    /// Without a proposal, the list ends before the first track that ranks at least as high as the weakest paid winner,
+    /// because that winner could not have displaced the track either.
     pub fn opt_in_hurdles(&self, relevances: &[f64], room: usize) -> Vec<f64> {
         let mut lowest_paid = f64::INFINITY;
         for winner in self.paid_winners() {
@@ -248,8 +260,8 @@ impl Contest {
         (paid..self.spared.len().min(self.displaceable)).filter(|at| !self.spared[*at])
     }
 
-    /// How many of the least relevant candidates in the organic slate are in the way of promotion. Protection has spared
-    /// those of them that stay.
+    /// How many of the least relevant tracks of the organic slate stood in the way of a promoted candidate. Each of them was
+    /// either displaced or kept by protection.
     pub fn contested(&self) -> usize {
         self.contested
     }

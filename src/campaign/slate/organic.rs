@@ -72,8 +72,11 @@ impl Organic {
         Self::with_pins(rule, relevances, Vec::new())
     }
 
-    /// The same with tracks that stay in the slate and count in no cost. A pinned track without a relevance ranks above all
-    /// others. In a sorted slate, all pinned tracks must be of that kind, and they come first in the given order.
+    /// Ranks a request's candidates, and keeps the `pinned` tracks in the slate. A pinned track is never displaced, and is
+    /// left out of the listener cost. Each relevance is at least 0, or NaN.
+    ///
+    /// A pinned track whose relevance is NaN ranks above all others. Unless the request has an own slate, all pinned tracks
+    /// must have a NaN relevance, and they begin the slate in the given order.
     pub fn with_pins(rule: SlateRule, relevances: &[f64], mut pinned: Vec<u32>) -> Self {
         pinned.retain(|position| (*position as usize) < relevances.len());
         pinned.truncate(rule.length);
@@ -153,18 +156,20 @@ impl Organic {
         self.slate.last().copied().map_or(0.0, value_of)
     }
 
-    /// The summed relevance of the slate.
+    /// The summed relevance of the slate's unpinned tracks, against which listener cost is measured. Unless the slate is the
+    /// ranker's own, the sum leaves out the outliers that [`counted_from`] finds.
     pub(super) fn relevance(&self) -> f64 {
         let from = if self.rule.is_own { 0 } else { counted_from(self.slate.len(), |at| value_of(self.slate[at])) };
         self.slate[from..].iter().copied().map(value_of).sum()
     }
 }
 
-/// How many of a sorted slate's most relevant tracks count in no listener cost, because they are far more relevant than the rest.
-/// A ranker that pins a track with a huge relevance would otherwise hide the cost of all others. `relevance` returns that
-/// of each of the `length` tracks, the highest first.
+/// Returns the index of the first track that counts for listener cost, in a slate of `length` tracks sorted by falling
+/// relevance. `relevance` returns the relevance at an index.
 ///
-/// At most half of the slate is left out. A later drop in relevance rather means that the ranker has filled the slate up.
+/// The tracks before that index are over `PIN_RATIO` times as relevant as the rest. A ranker that pins a track with a huge
+/// relevance would otherwise hide the cost of all others. At most half of the slate is left out, because a later drop in
+/// relevance more likely means that the ranker has padded the slate.
 pub fn counted_from(length: usize, relevance: impl Fn(usize) -> f64) -> usize {
     for at in (1..=length / 2).rev() {
         if relevance(at) > 0.0 && relevance(at - 1) > PIN_RATIO * relevance(at) {

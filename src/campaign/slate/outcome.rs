@@ -38,7 +38,8 @@ struct Swap {
 }
 
 impl Contest {
-    /// The swaps if these winners are played. The paid ones come first.
+    /// Pairs each `played` winner with the track that it displaces, the paid winners first. With a proposal, it then adds
+    /// the swaps of the unpromoted tracks that the ranker's model has brought in.
     fn swaps(&self, played: &[Bid]) -> Vec<Swap> {
         let mut swaps = Vec::with_capacity(played.len());
         for winner in played.iter().filter(|winner| !self.is_opt_in(winner.candidate)) {
@@ -50,7 +51,8 @@ impl Contest {
         }
         assert_eq!(swaps.len(), played.len(), "every played winner displaces a track");
 
-        // Without a placement, the ranker has no reason to depart from its own slate.
+        // Add the proposal's unpromoted tracks only if a winner is played. Without a placement, the own slate stays as it
+        // is.
         if let Some(incidental) = &self.incidental
             && !played.is_empty()
         {
@@ -75,21 +77,21 @@ impl Contest {
         self.unprotected[..self.paid_winners().len()].iter().map(|track| track.position)
     }
 
-    /// A paid winner's campaign that also loses a track to the paid winners. `holders` returns the campaigns of the track
-    /// at a position.
-    pub fn self_displacer<H: IntoIterator<Item = u64>>(&self, holders: impl Fn(u32) -> H) -> Option<u64> {
+    /// Finds a campaign that has a paid winner and also has a track that the paid winners displace. `campaigns_of` returns
+    /// the campaigns of the track at a position.
+    pub fn self_displacer<H: IntoIterator<Item = u64>>(&self, campaigns_of: impl Fn(u32) -> H) -> Option<u64> {
         let winners = self.paid_winners();
         for position in self.displaced(winners) {
-            for holder in holders(position) {
-                if winners.iter().any(|winner| winner.campaign == holder) {
-                    return Some(holder);
+            for campaign in campaigns_of(position) {
+                if winners.iter().any(|winner| winner.campaign == campaign) {
+                    return Some(campaign);
                 }
             }
         }
         None
     }
 
-    /// The tracks of the slate that neither round must spare, and what becomes of them if these winners are played.
+    /// Counts the slate's tracks that are protected in neither round, and how many of them the `played` winners displace.
     pub fn displacement(&self, played: &[Bid]) -> Displacement {
         let spared = self.spared.iter().filter(|is_spared| **is_spared).count();
         let mut displacement =
@@ -113,7 +115,7 @@ impl Contest {
         self.cost_of(relevances, &self.swaps(played))
     }
 
-    /// The part of that cost that the opt-ins cause.
+    /// The part of the slate's listener cost that the opt-ins among the `played` winners cause.
     pub fn opt_in_cost(&self, relevances: &[f64], played: &[Bid]) -> f64 {
         if self.winners.len() == self.paid_winners().len() {
             return 0.0;
@@ -124,6 +126,8 @@ impl Contest {
         self.cost_of(relevances, &swaps).min(whole)
     }
 
+    /// The relevance that these swaps lose, as a share of the slate's relevance. A swap that gains relevance offsets the
+    /// others only in a proposal.
     fn cost_of(&self, relevances: &[f64], swaps: &[Swap]) -> f64 {
         let mut lost = 0.0;
         for swap in swaps {
@@ -135,8 +139,8 @@ impl Contest {
 }
 
 impl Organic {
-    /// The positions of the tracks to play, in order, if these winners of the contest are played. A sorted slate has no
-    /// candidate with a negative relevance or with none.
+    /// Returns the positions of the tracks to play, in order, after the `played` winners have replaced the tracks that they
+    /// displace. Unless the slate is the ranker's own, unpinned candidates without a valid relevance are left out.
     pub fn arrange(&self, contest: &Contest, relevances: &[f64], played: &[Bid]) -> Vec<u32> {
         let swaps = contest.swaps(played);
         let leaving = |swap: &Swap| contest.unprotected[swap.leaving].position;
@@ -156,7 +160,9 @@ impl Organic {
         }
     }
 
-    /// The winner with the highest boosted value takes the first free position.
+    /// Orders a slate that is not the ranker's own: the pinned tracks first, and then the others by falling relevance.
+    /// Winners take the places of the `displaced` tracks, and the winner with the highest boosted value gets the earliest
+    /// place.
     fn arrange_sorted(&self, relevances: &[f64], played: &[Bid], displaced: &[u32]) -> Vec<u32> {
         let mut entering = played.to_vec();
         entering.sort_unstable_by_key(|winner| rank(winner.candidate, boosted(relevances, winner)));

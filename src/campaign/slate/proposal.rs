@@ -14,8 +14,11 @@ pub(super) struct Proposal {
 }
 
 impl Organic {
-    /// Lets only the swaps of this proposal happen. It has as many different positions as the own slate has tracks.
-    /// `has_campaign` says whether a candidate may owe its place to a score.
+    /// Restricts the contest to the changes that the proposal `tracks` makes to the own slate. `tracks` must be as long as
+    /// that slate, and must have no position twice.
+    ///
+    /// `has_campaign` says whether a candidate may have been boosted. An added track that was not boosted is *incidental*,
+    /// and enters without a token.
     pub fn propose(&mut self, tracks: Vec<u32>, relevances: &[f64], has_campaign: impl Fn(u32) -> bool) {
         assert!(self.rule().is_own && tracks.len() == self.length(), "a proposal is as long as the own slate");
         let mut is_proposed = vec![false; relevances.len()];

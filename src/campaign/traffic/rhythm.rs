@@ -77,7 +77,8 @@ pub struct Batches {
 }
 
 impl Rhythm {
-    /// Counts opportunities that have come this long after the previous ones. A pause lasts at least `pause_min_ms`.
+    /// Adds `count` opportunities that have come `elapsed_ms` after the previous ones. It begins a new cycle when traffic
+    /// rises after a pause of at least `pause_min_ms`, and updates how far the plan is ahead of the clock.
     pub(super) fn observe(&mut self, elapsed_ms: f64, count: f64, pause_min_ms: f64, flight_ms: u64) {
         let state = &mut self.0;
         let elapsed_ms = if state.count > 0.0 { elapsed_ms } else { 0.0 };
@@ -108,7 +109,8 @@ impl Rhythm {
         };
     }
 
-    /// Traffic has risen again. If the lull before it was a pause, a new cycle begins.
+    /// Ends the current lull, because traffic has risen again. If the lull was too long and too empty for chance, it was a
+    /// pause. The function then stores the finished cycle, and begins a new one with the rise.
     fn end_lull(&mut self, pause_min_ms: f64) {
         let state = &mut self.0;
         let pause_ms = std::mem::take(&mut state.lull_ms);
@@ -136,7 +138,10 @@ impl Rhythm {
         state.count = rise_count;
     }
 
-    /// The batches, if traffic comes in batches.
+    /// Returns the mean size and timing of the batches, or `None` if the traffic does not come in batches.
+    ///
+    /// The pauses must be long compared with the busy time, and the current cycle must not have far outgrown the earlier
+    /// ones. The tests are stricter while only one batch is known.
     pub(super) fn batches(&self, flight_ms: u64) -> Option<Batches> {
         // Steady traffic that came before the batches does not count.
         let cycles = &self.0.cycles[self.0.cycles.iter().position(is_batch)?..];
@@ -202,7 +207,8 @@ fn is_batch(cycle: &TrafficCycle) -> bool {
     f64::from(cycle.pause_ms / cycle.batch_ms) >= PAUSE_RATIO
 }
 
-/// Whether this one cycle is enough to assume that traffic comes in batches.
+/// Whether a single cycle is enough to assume that traffic comes in batches. Its length must suit a scheduled job, and its
+/// batch must not be too long.
 fn may_be_first_batch(cycle: &TrafficCycle, flight_ms: u64) -> bool {
     let length_ms = f64::from(cycle.batch_ms + cycle.pause_ms);
     let is_near = |period_ms: &f64| (length_ms / period_ms - 1.0).abs() <= CALENDAR_TOLERANCE;

@@ -75,7 +75,7 @@ impl SlateCall {
             .filter_map(move |pinned| slate().position(|track| *track == pinned))
     }
 
-    /// Decodes a `BuildSlateRequest`.
+    /// Decodes a `BuildSlateRequest`. It tries the fast decoder of this file first, and falls back to the generated one.
     pub fn decode(message: Bytes) -> Result<Self, DecodeError> {
         match Self::decode_usual(&message) {
             Some(call) => Ok(Self { buffer: message, ..call }),
@@ -89,7 +89,10 @@ impl SlateCall {
         candidates.is_empty() && track_ids.is_empty() && relevances.is_empty() && history.is_none()
     }
 
-    /// Fills in everything but the buffer. Returns `None` if the message is invalid or its encoding is unusual.
+    /// Decodes a message field by field without copying its track ids. It records their ranges in `message`, which the
+    /// caller must store as `buffer`. Fields other than the candidates and the history go to the generated decoder.
+    ///
+    /// Returns `None` if the message is invalid or its encoding is unusual.
     fn decode_usual(message: &[u8]) -> Option<Self> {
         let expected = message.len() / CANDIDATE_BYTES;
         let mut call = Self {
@@ -114,6 +117,7 @@ impl SlateCall {
                 DOUBLE => rest.split_off(..8)?,
                 _ => return None,
             };
+            // Only the fields with a track id go on to the end of the loop, which checks and records the id.
             let id = match key {
                 TRACK_IDS => value,
                 CANDIDATES => {
@@ -171,6 +175,7 @@ fn candidate(message: &[u8]) -> Option<(&[u8], f64)> {
 }
 
 impl From<v1::BuildSlateRequest> for SlateCall {
+    /// Flattens a request that the generated decoder has read, and copies its track ids into one buffer.
     fn from(mut request: v1::BuildSlateRequest) -> Self {
         let candidates = std::mem::take(&mut request.candidates);
         let track_ids = std::mem::take(&mut request.track_ids);

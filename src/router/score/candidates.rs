@@ -25,6 +25,8 @@ pub(super) struct Candidates<'a> {
 }
 
 impl<'a> Candidates<'a> {
+    /// Reads the candidates of a call. It replaces relevances that are out of range by NaN, and merges each repeated track
+    /// into its first mention.
     pub(super) fn of(call: &'a SlateCall) -> Self {
         let mut relevances = call.relevances.clone();
         let mut has_invalid = false;
@@ -44,7 +46,7 @@ impl<'a> Candidates<'a> {
             Self { call, tracks: &call.tracks, relevances, repeats, above_range: Vec::new(), has_invalid };
         if has_invalid && call.relevances.iter().any(|relevance| *relevance > RELEVANCE_MAX) {
             candidates.above_range = candidates.by_given_relevance(|given| given > RELEVANCE_MAX);
-            // Such a track is pinned, even if another mention gives it a valid relevance.
+            // A relevance above the range pins its track. Clear any valid relevance that another mention has given it.
             for &position in &candidates.above_range {
                 candidates.relevances[position as usize] = f64::NAN;
             }
@@ -58,7 +60,8 @@ impl<'a> Candidates<'a> {
         Candidate { track: self.tracks[position], relevance: self.relevances[position] }
     }
 
-    /// The positions of the tracks whose highest given relevance `is_wanted`, the highest first and NaN last.
+    /// Returns the positions of the tracks for whose highest given relevance `is_wanted` returns true. They are sorted by
+    /// falling relevance with NaN last, and repeats are left out.
     fn by_given_relevance(&self, is_wanted: impl Fn(f64) -> bool) -> Vec<u32> {
         let mut tracks: Vec<(u32, f64)> = Vec::new();
         for position in 0..self.len() {
@@ -101,13 +104,14 @@ impl<'a> Candidates<'a> {
         self.len() - self.repeats.len()
     }
 
-    /// The positions of the tracks whose relevances are negative or NaN, the highest first. They fill a sorted slate
-    /// that would otherwise be too short. A ranker that sends negative logits by mistake thus still gets its own order.
+    /// The positions of the tracks whose relevances are negative or NaN, the highest first. They fill a slate that has too
+    /// few valid candidates, so that a ranker which sends negative logits by mistake still gets its own order.
     pub(super) fn below_range(&self) -> impl Iterator<Item = u32> {
         self.by_given_relevance(|given| given.is_nan() || given < 0.0).into_iter()
     }
 
-    /// The number of candidates whose relevances are negative or NaN. The first `own_tracks` ones may lack a relevance.
+    /// Counts the candidates whose relevances are negative or NaN. NaN is allowed for the first `own_tracks` candidates,
+    /// which are the ranker's own slate.
     pub(super) fn invalid(&self, own_tracks: usize) -> u32 {
         if !self.has_invalid {
             return 0;
@@ -121,8 +125,9 @@ impl<'a> Candidates<'a> {
         invalid
     }
 
-    /// An example of an invalid relevance, for the status. There is one only if the valid candidates all fit into a slate of
-    /// this length, and are fewer than the invalid ones. The first `own_tracks` candidates may lack a relevance.
+    /// Returns the first invalid relevance, as an example for the cluster's status, if invalid ones leave nothing to
+    /// promote. That is the case if the valid candidates all fit into the slate and are fewer than the invalid ones. NaN
+    /// counts as valid for the first `own_tracks` candidates, which are the ranker's own slate.
     pub(super) fn typical_invalid(&self, slate_length: usize, own_tracks: usize) -> Option<f64> {
         if !self.has_invalid {
             return None;
@@ -168,8 +173,8 @@ fn is_in_range(relevance: f64) -> bool {
     (0.0..=RELEVANCE_MAX).contains(&relevance)
 }
 
-/// Finds the repeats among at most [`CANDIDATES_MAX`] tracks. The hash table is so empty that most lookups need one
-/// probe.
+/// Returns the position of each repeated track with the position of its first mention. It uses a hash table with linear
+/// probing that is at most a quarter full, so most lookups need one probe.
 fn repeats(tracks: &[u64]) -> Vec<(usize, usize)> {
     const FREE: u16 = u16::MAX;
     assert!(tracks.len() <= CANDIDATES_MAX, "the request was validated");

@@ -20,7 +20,8 @@ pub(super) struct ShardCoverage {
 }
 
 impl ShardCoverage {
-    /// Whether a shard is scored on this node. Calls `route` only for the shard's first campaign.
+    /// Returns whether this node scores a shard. The first call for a shard calls `route`, and records where the shard is
+    /// scored or why it is missing.
     #[inline]
     pub(super) fn is_local(&mut self, shard: ShardId, route: impl FnOnce() -> Result<Route, MissingReason>) -> bool {
         if !self.asked.has(shard) {
@@ -35,7 +36,7 @@ impl ShardCoverage {
         !self.missing.has(shard) && !self.remote.has(shard)
     }
 
-    /// A shard is not scored, although its campaigns could compete.
+    /// Records that no node scores a shard, although its campaigns could compete. The first reason for a shard is kept.
     pub(super) fn set_missing(&mut self, shard: ShardId, reason: MissingReason) {
         self.asked.put(shard);
         if !self.missing.has(shard) {
@@ -49,7 +50,7 @@ impl ShardCoverage {
         &self.remote
     }
 
-    /// The coverage of the reply. Counts the missing shards.
+    /// Returns the coverage for the reply, and counts each missing shard in the metrics.
     pub(super) fn report(&self, metrics: &Metrics) -> v1::Coverage {
         let mut missing: Vec<_> = self
             .reasons

@@ -70,7 +70,8 @@ impl Router {
         fan_out.scoring
     }
 
-    /// Requests the rest of a slate from other nodes, and makes the reply. It gives up its `permit` once it has all bids.
+    /// Requests the missing bids and tokens of a slate from other nodes, and makes the reply. The admission `permit` is
+    /// dropped once all bids are in, so that a request which waits for tokens does not keep out new ones.
     pub(super) async fn build_remotely<'a>(
         &'a self,
         partial: Partial<'a>,
@@ -97,7 +98,8 @@ impl<'a> FanOut<'a> {
         Self { router, scoring, routes: BTreeMap::new(), retried: ShardSet::default() }
     }
 
-    /// Calls every node once. Shards whose route was stale are requested once more.
+    /// Asks other nodes in parallel for the bids of the remote shards, and stops shortly before `deadline`. A shard is
+    /// requested a second time if its node is unreachable or no longer scores it.
     async fn collect_bids(&mut self, deadline: Instant) {
         let left = deadline.saturating_duration_since(Instant::now());
         let reserve = (left / RESERVE_PART).clamp(RESERVE_MIN, RESERVE_MAX);
@@ -117,11 +119,12 @@ impl<'a> FanOut<'a> {
         }
     }
 
-    /// Adds a shard to the next calls, or scores it here.
+    /// Acts on a shard's route: adds the shard to the `next` calls, scores it on this node, or records it as missing.
     fn request_shard(&mut self, shard: ShardId, route: Route, next: &mut NodeShards) {
         self.routes.insert(shard, route);
         match route {
-            // The other nodes are probably overloaded too, and their Raft messages would wait behind these calls.
+            // An overloaded node makes no call. Its peers are probably overloaded too, and calls would delay Raft's
+            // messages.
             Route::Remote(_) if self.router.workload.is_overloaded() => {
                 self.scoring.coverage.set_missing(shard, MissingReason::Overloaded);
             }
@@ -131,6 +134,8 @@ impl<'a> FanOut<'a> {
         }
     }
 
+    /// Asks `node` for the bids of these shards. The future does not borrow `self`, so other replies can be handled
+    /// meanwhile.
     fn call(&self, node: NodeId, shards: ShardSet, until: Instant) -> impl Future<Output = NodeReply> + Send + use<'a> {
         let mut part = self.part(shards);
         let router = self.router;
@@ -141,19 +146,20 @@ impl<'a> FanOut<'a> {
         }
     }
 
-    /// The part of the request for the node that leads these shards.
+    /// Builds the request for the node that scores these shards. It has only the candidates that may be promoted and have a
+    /// campaign in one of the shards.
     fn part(&self, shards: ShardSet) -> NodePart {
         let context = self.scoring.auction.context;
         // The other node counts its bids only for a plain slate. Any other request has no cutoff or is a dry run.
-        let counts = matches!(self.scoring.kind, Kind::Slate);
+        let is_plain_slate = matches!(self.scoring.kind, Kind::Slate);
         let mut part = NodePart {
             shards,
             request: peer::ScoreRequest {
                 listener: self.scoring.query.listener,
                 surface: self.scoring.query.surface,
                 market: self.scoring.query.market.to_vec(),
-                placing: counts,
-                offers: counts,
+                placing: is_plain_slate,
+                offers: is_plain_slate,
                 typical_relevance: self.scoring.query.typical_relevance,
                 seed: self.scoring.query.seed,
                 cutoff: Some(context.cutoff),
@@ -183,6 +189,8 @@ impl<'a> FanOut<'a> {
         part
     }
 
+    /// Adds the bids in a node's reply to the auction. Each shard that the node did not score is either added to the `next`
+    /// calls or recorded as missing.
     fn take_reply(&mut self, reply: NodeReply, next: &mut NodeShards) {
         let NodeReply { node, part, result } = reply;
         match result {
@@ -199,11 +207,11 @@ impl<'a> FanOut<'a> {
             }
             Err(error) => {
                 for shard in part.shards.iter() {
-                    // If the node can't be reached, another one may lead by now. Retries after a deadline or an
-                    // overload would only add load.
+                    // Retry only if the node is unreachable, because another node may lead by now. A retry after a
+                    // timeout or an overload would only add load.
                     if error == CallError::Unreachable {
-                        let leads = self.router.topology.shards.leader(shard).is_some();
-                        let reason = if leads { MissingReason::Unreachable } else { MissingReason::NoLeader };
+                        let has_leader = self.router.topology.shards.leader(shard).is_some();
+                        let reason = if has_leader { MissingReason::Unreachable } else { MissingReason::NoLeader };
                         self.retry(shard, node, None, reason, next);
                     } else {
                         self.scoring.coverage.set_missing(shard, missing(error));
@@ -267,7 +275,8 @@ impl<'a> FanOut<'a> {
         self.scoring.collect_bids(|_, other| other == shard);
     }
 
-    /// Claims the winners, contest by contest.
+    /// Gets a token for each winner, first from this node's cells and then from the leaders. It repeats both steps for the
+    /// bids that replace refused winners.
     async fn claim_winners(&mut self, placing: &mut Placing, deadline: Instant) {
         loop {
             let is_remote = |entry: &Entry| matches!(route(&self.routes, entry), Route::Remote(_));
@@ -285,8 +294,8 @@ fn route(routes: &BTreeMap<ShardId, Route>, entry: &Entry) -> Route {
     routes.get(&entry.shard()).copied().unwrap_or(Route::Local)
 }
 
-/// Where to request a shard after the `called` node did not score it. This node's route `now` goes first, unless it leads
-/// to the same node again. The `leader` that the called node has named comes next.
+/// Chooses where to request a shard after the `called` node did not score it. It prefers this node's current route `now`,
+/// unless that names the called node again. The second choice is the `leader` that the called node has reported.
 fn next_route(now: Route, called: NodeId, leader: Option<NodeId>, me: NodeId) -> Route {
     match (now, leader) {
         (Route::Local, _) => Route::Local,

@@ -22,7 +22,7 @@ pub struct GivenHistory {
     /// The campaign names of all promotions, concatenated.
     names: String,
     /// Where each promotion's name lies in `names`.
-    places: Vec<Range<usize>>,
+    name_ranges: Vec<Range<usize>>,
     /// The time of each promotion.
     pub times_ms: Vec<u64>,
     /// See `PromotionHistory`.
@@ -34,13 +34,13 @@ impl GivenHistory {
     pub(super) fn decode_usual(mut message: &[u8]) -> Option<Self> {
         let expected = message.len() / PROMOTION_BYTES;
         let mut names = Vec::with_capacity(message.len());
-        let mut places = Vec::with_capacity(expected);
+        let mut name_ranges = Vec::with_capacity(expected);
         let mut times_ms = Vec::with_capacity(expected);
         while let Some(&key @ (CAMPAIGNS | TIMES_MS)) = message.first() {
             message = &message[1..];
             let mut value = delimited(&mut message)?;
             if key == CAMPAIGNS {
-                places.push(names.len()..names.len() + value.len());
+                name_ranges.push(names.len()..names.len() + value.len());
                 names.extend_from_slice(value);
                 continue;
             }
@@ -52,12 +52,12 @@ impl GivenHistory {
         let names = String::from_utf8(names).ok().filter(|names| names.is_ascii())?;
         // Only the flag `keeps_measured` may follow the lists.
         let keeps_measured = message == [KEEPS_MEASURED, 1];
-        (keeps_measured || message.is_empty()).then_some(Self { names, places, times_ms, keeps_measured })
+        (keeps_measured || message.is_empty()).then_some(Self { names, name_ranges, times_ms, keeps_measured })
     }
 
     /// The campaign of each promotion.
     pub fn campaigns(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.places.iter().map(|place| &self.names[place.clone()])
+        self.name_ranges.iter().map(|range| &self.names[range.clone()])
     }
 }
 
@@ -66,7 +66,7 @@ impl From<&v1::PromotionHistory> for GivenHistory {
         let mut given =
             Self { times_ms: history.times_ms.clone(), keeps_measured: history.keeps_measured, ..Self::default() };
         for name in &history.campaigns {
-            given.places.push(given.names.len()..given.names.len() + name.len());
+            given.name_ranges.push(given.names.len()..given.names.len() + name.len());
             given.names.push_str(name);
         }
         given

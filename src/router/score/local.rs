@@ -42,7 +42,7 @@ pub(super) struct Partial<'a> {
 }
 
 impl Router {
-    /// Builds a slate as far as this node can by itself.
+    /// Builds a slate with this node's cells. The result is partial if other nodes must be asked for bids or for tokens.
     pub(super) fn build_locally<'a>(&self, asked: Asked<'a>, deadline: Instant) -> LocalSlate<'a> {
         let catalog = self.topology.catalog.pin();
         let mut scoring = self.bid_locally(asked, &catalog, deadline);
@@ -75,11 +75,12 @@ impl Router {
             Kind::Slate | Kind::Explanation { .. } => {}
             Kind::Scores => scoring.auction = scoring.auction.without_cutoff(),
             Kind::Proposal { tracks, .. } => {
-                // Pacing learns from an auction by relevance, so a proposal first runs as a plain slate.
+                // Collect bids as for a plain slate first, because pacing learns which boosts are needed only from
+                // that auction. The bids for the proposal itself follow below.
                 scoring.kind = Kind::Slate;
                 scoring.collect_bids(is_local);
-                // A track without a campaign here may still have had a score. The node that gave the scores may know
-                // more campaigns, or the track may have been blocked since.
+                // Treat a track as possibly boosted if it is blocked or this node's catalog is outdated. `GetScores` may
+                // have given the track a score, although this node finds no campaign for it now.
                 let lacks_campaigns = self.topology.catalog.stale_shards().iter().next().is_some();
                 scoring.turn_to_proposal(tracks, |track| lacks_campaigns || self.blocked.hashes().contains(&track));
                 scoring.kind = asked.kind;
@@ -89,7 +90,8 @@ impl Router {
         scoring
     }
 
-    /// Looks up all that the cells need for their bids.
+    /// Prepares a request for its bids. It finds the slate without promotion, the surface's ceiling, the campaigns of each
+    /// candidate, and how many winners the listener's cap and the promoted share allow.
     fn look_up<'a, 'c>(&self, asked: Asked<'a>, catalog: &'c CatalogRef<'_>) -> Scoring<'a, &'c TrackEntries> {
         let Asked { call, kind, surface, history } = asked;
         let request = &call.fields;
@@ -124,6 +126,7 @@ impl Router {
             },
             ..self.score_query(listener, surface.hash, request.market.as_bytes())
         };
+        // Report each shard with an outdated catalog as missing, because it may have campaigns that this node cannot find.
         let mut coverage = ShardCoverage::default();
         if !mutant!(CatalogGapHidden) {
             for shard in self.topology.catalog.stale_shards().iter() {
@@ -137,8 +140,8 @@ impl Router {
         let blocked = self.take_out_blocked(&mut lists, candidates.tracks, explains);
         let mut skipped: Vec<u64> = request.skipped_track_ids.iter().map(track_key).collect();
         skipped.sort_unstable();
-        let of_listener = listener_room(settings.listener_cap, request.promoted_recently);
-        let of_slate = slate_placements(request.slate_length, settings.promoted_share);
+        let room_of_listener = listener_room(settings.listener_cap, request.promoted_recently);
+        let room_of_slate = slate_placements(request.slate_length, settings.promoted_share);
         Scoring {
             call,
             kind,
@@ -146,8 +149,8 @@ impl Router {
             id,
             explains,
             surface,
-            room: of_slate.min(candidates.distinct()).min(of_listener),
-            is_listener_capped: of_listener == 0,
+            room: room_of_slate.min(candidates.distinct()).min(room_of_listener),
+            is_listener_capped: room_of_listener == 0,
             candidates,
             organic,
             auction,
@@ -185,8 +188,8 @@ impl Router {
         blocked
     }
 
-    /// The node that scores a shard. While the shard has no leader, its former leader does that if it can be reached,
-    /// because its cells still issue the tokens of their open allowances.
+    /// Returns which node scores a shard. While the shard has no leader, that is its former leader if it is reachable,
+    /// because the former leader's cells still issue the tokens of their open allowances.
     pub(super) fn route(&self, shard: ShardId, monotonic_ms: u64) -> Route {
         let Topology { host, me, shards, .. } = &*self.topology;
         let route = shards.route(shard, *me, monotonic_ms);

@@ -1,5 +1,5 @@
-//! Counts the final result of a request. Only this stage steers the ceiling, and it sees the slate that the caller
-//! gets.
+//! Counts the final result of a request. The ceiling learns only from this stage, so that it follows the listener cost of
+//! the slates that callers really get.
 
 use andante_api::v1::{self, ClaimStatus};
 use andante_base::records::SurfaceCost;
@@ -28,7 +28,7 @@ impl Router {
         let request = &scoring.call.fields;
         let source = Source { surface_hash: scoring.surface.hash, surface: &request.surface, model: &request.model };
         self.listener_costs.observe(source, concluded.cost, scoring.query.monotonic_ms);
-        // The cells have already counted a proposal, in the auction by relevance that came before it.
+        // Count the wins only for a plain slate. For a proposal, `turn_to_proposal` has counted them already.
         if matches!(scoring.kind, Kind::Slate) {
             count_in_cells(&scoring, &placed, is_remote);
         }
@@ -41,6 +41,7 @@ impl Router {
         reply(&scoring, placed, concluded.cost.cost, scoring.coverage.report(&self.topology.metrics))
     }
 
+    /// Adds the request's candidates, and the result of each winner's claim, to the node's metrics.
     fn count_in_metrics<L>(&self, scoring: &Scoring<L>, placed: &Placed) {
         let metrics = &self.topology.metrics;
         metrics.candidates.inc_by(scoring.candidates.distinct() as u64);
@@ -53,7 +54,7 @@ impl Router {
         }
     }
 
-    /// The recent listener cost of each surface. This also updates their metrics.
+    /// Returns the recent listener cost of each surface, and updates the metrics of those costs.
     pub fn sample_listener_costs(&self) -> Vec<SurfaceCost> {
         let settings = &self.settings.load().settings;
         let limits = |surface: &str| settings.limits(surface);
@@ -61,7 +62,8 @@ impl Router {
     }
 }
 
-/// Tells this node's cells which of their bids have won. Pacing and explanations need it.
+/// Tells this node's cells which of their bids have won, with or without a token. Pacing compares these wins with the tokens
+/// that are really issued.
 fn count_in_cells<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placed: &Placed, is_remote: impl Fn(&Entry) -> bool) {
     let count = |winner: &Bid| {
         let entry = scoring.entry(winner);
@@ -73,7 +75,7 @@ fn count_in_cells<L: AsRef<[Entry]>>(scoring: &Scoring<L>, placed: &Placed, is_r
         count(winner);
     }
     for (winner, status) in &placed.refused {
-        // A node that knew the listener's placements would not have bid.
+        // Skip a winner that the frequency cap refused. A cell that had known the listener's placements would not have bid.
         if *status != ClaimStatus::FrequencyCap {
             count(winner);
         }

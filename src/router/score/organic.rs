@@ -4,6 +4,8 @@ use andante_campaign::slate::{Organic, SlateRule};
 
 use super::{call::SlateCall, candidates::Candidates};
 
+/// Returns the slate without promotion. Tracks with a relevance above the valid range are pinned, so that no promotion
+/// displaces them. An own slate also pins the tracks that the caller names, and those that it contains twice.
 pub(super) fn organic(call: &SlateCall, candidates: &Candidates) -> Organic {
     let length = call.fields.slate_length as usize;
     let is_own = call.fields.own_slate;
@@ -12,7 +14,7 @@ pub(super) fn organic(call: &SlateCall, candidates: &Candidates) -> Organic {
     if is_own {
         pinned.retain(|position| (*position as usize) < length);
         pinned.extend(call.pinned_positions().map(|position| position as u32));
-        // The listener would hear a track that is in the slate twice, even if one of its positions were given away.
+        // Pin a track that is in the slate twice. The listener would still hear it if one mention were displaced.
         for &(repeat, first) in candidates.repeats() {
             if repeat < length {
                 pinned.push(first as u32);

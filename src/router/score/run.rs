@@ -22,8 +22,9 @@ use crate::{
 };
 
 impl Router {
-    /// Builds the slate of a valid request before `deadline`. It gives up its `permit` among the scores before it waits for
-    /// an allowance, so that waiting calls do not keep out the others.
+    /// Builds the slate of a valid request before `deadline`. `permit` is the request's admission to the pool of score
+    /// calls. The permit is dropped before the request waits for an allowance, so that waiting calls do not keep out new
+    /// ones.
     pub async fn build_slate(
         &self,
         call: &SlateCall,
@@ -33,7 +34,8 @@ impl Router {
         self.run_slate(call, Kind::Slate, permit, deadline).await
     }
 
-    /// Like [`Router::build_slate`], for a slate that the ranker's own model has proposed.
+    /// Builds the final slate from a ranker's proposal before `deadline`. A promoted track of the proposal stays only if it
+    /// gets a token. `permit` is dropped before the request waits for an allowance, so that new calls are not kept out.
     pub async fn finish_slate(
         &self,
         call: &FinishCall,
@@ -44,6 +46,7 @@ impl Router {
         self.run_slate(&call.slate, kind, permit, deadline).await
     }
 
+    /// Builds a slate with this node's cells, and asks other nodes only if bids or tokens are still missing then.
     async fn run_slate(
         &self,
         call: &SlateCall,
@@ -53,6 +56,7 @@ impl Router {
     ) -> v1::BuildSlateResponse {
         self.demand.count(&call.fields.market);
         let hash = surface_hash(&call.fields.surface);
+        // Tokens record the surface as a short number, which a new surface must first be assigned.
         let number = match self.surfaces.known(hash, deadline) {
             Some(number) => number,
             None => Box::pin(self.surfaces.assign(&call.fields.surface, || self.may_promote(call), deadline)).await,
@@ -67,11 +71,13 @@ impl Router {
         Box::pin(self.build_remotely(*partial, permit, deadline)).await
     }
 
-    /// Returns the scores for a valid request before `deadline`. Nothing learns from the request, and nothing counts it.
+    /// Returns the boost of each candidate of a valid request before `deadline`. It is a dry run, so pacing learns nothing
+    /// from the request. If the caller wants an explanation, a second dry run with the same seed finds the decisions.
     pub async fn get_scores(&self, call: &ScoresCall, deadline: Instant) -> v1::GetScoresResponse {
         let surface = Surface { hash: surface_hash(&call.slate.fields.surface), number: 0 };
         let history = history(&call.slate);
         let asked = Asked { call: &call.slate, kind: Kind::Scores, surface, history: history.as_ref() };
+        // The result is `Ok` with the reply if this node has all bids, and otherwise `Err` with the bids so far.
         let local = {
             let catalog = self.topology.catalog.pin();
             let scoring = self.bid_locally(asked, &catalog, deadline);
@@ -93,6 +99,7 @@ impl Router {
         reply
     }
 
+    /// Makes the reply to `GetScores` from the collected bids.
     fn scores<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>) -> v1::GetScoresResponse {
         let cells = |position: u32| scoring.entries(position as usize);
         v1::GetScoresResponse {
@@ -104,7 +111,7 @@ impl Router {
         }
     }
 
-    /// Whether a campaign promotes one of the candidates, or the catalog cannot tell.
+    /// Whether any campaign may promote one of the candidates. That is assumed while the catalog is outdated for a shard.
     fn may_promote(&self, call: &SlateCall) -> bool {
         let catalog = self.topology.catalog.pin();
         Candidates::of(call).tracks.iter().any(|track| catalog.entries(*track).is_some())
@@ -112,11 +119,12 @@ impl Router {
     }
 }
 
+/// The listener's recent promotions in the form that frequency caps read, if the request has them.
 fn history(call: &SlateCall) -> Option<ListenerHistory> {
     call.history.as_ref().map(|given| history_of(given.campaigns(), &given.times_ms, given.keeps_measured))
 }
 
-/// Adds the decisions of a contest in which every winner gets a token.
+/// Adds to `reply` why each campaign would win or lose each candidate, assuming that every winner gets a token.
 fn explain(scoring: &mut Scoring<TrackEntries>, reply: &mut v1::GetScoresResponse) {
     let awarded = scoring.contest();
     let losers = scoring.conclude(&awarded, &awarded.contest.winners).losers;

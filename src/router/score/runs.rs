@@ -36,6 +36,8 @@ pub(super) struct Runs<'a> {
 }
 
 impl<'a> Runs<'a> {
+    /// Plans the runs. `all` has the campaigns of each candidate. With `needs_preload`, each pass first loads its cells into
+    /// the processor's caches.
     pub(super) fn of<L: AsRef<[Entry]>>(all: &'a [Option<L>], needs_preload: bool) -> Self {
         let mut lists = Vec::with_capacity(all.iter().flatten().count());
         let mut bids = 0;
@@ -52,7 +54,8 @@ impl<'a> Runs<'a> {
         self.bids
     }
 
-    /// The next run. `is_read` says whether the request will read a cell for the candidate at a position.
+    /// Returns the next run, or `None` after the last pass. `is_read` says whether the request will read a cell for the
+    /// candidate at a position, so that only such cells are preloaded.
     pub(super) fn next(&mut self, is_read: impl Fn(usize, &Cell) -> bool) -> Option<Run<'a>> {
         if self.pass == self.passes || self.lists.is_empty() {
             return None;
@@ -97,7 +100,7 @@ impl<'a> Runs<'a> {
     }
 }
 
-/// How many passes a request needs for this many bids on this many candidates.
+/// How many passes a request needs for this many `bids` in this many `lists`, so that the cells of a pass stay cached.
 fn passes(bids: usize, lists: usize) -> usize {
     let bids_per_pass = CACHED_CAMPAIGNS.max(lists * RUN_MIN);
     bids.div_ceil(bids_per_pass).max(1)

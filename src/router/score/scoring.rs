@@ -56,7 +56,8 @@ pub(super) struct Asked<'a> {
     pub(super) history: Option<&'a ListenerHistory>,
 }
 
-/// A request in progress. `L` borrows the catalog's lists, or owns them once other nodes must be asked.
+/// A request in progress. `L` is the type of a candidate's list of campaigns. The lists are borrowed from the catalog
+/// at first, and are owned once other nodes must be asked.
 pub(super) struct Scoring<'a, L> {
     pub(super) call: &'a SlateCall,
     pub(super) kind: Kind<'a>,
@@ -95,12 +96,14 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         self.lists.get(candidate).and_then(Option::as_ref).map_or(&[], AsRef::as_ref)
     }
 
-    /// The campaign behind a bid. The request holds on to what it has found in the catalog, so it always exists.
+    /// The catalog entry of the campaign that made a bid. It always exists, because the request keeps its lists of
+    /// campaigns.
     pub(super) fn entry(&self, bid: &Bid) -> &Entry {
         &self.entries(bid.candidate as usize)[bid.entry as usize]
     }
 
-    /// Collects the bids of this node's cells in the shards that `is_local` accepts.
+    /// Adds the bids of this node's cells to the auction, for the shards that `is_local` accepts. Blocked and excluded
+    /// candidates get no bids. If the request needs an explanation, the reason for each missing bid is recorded.
     pub(super) fn collect_bids(&mut self, mut is_local: impl FnMut(&mut ShardCoverage, ShardId) -> bool) {
         let mut runs = Runs::of(&self.lists, self.needs_preload);
         self.auction.reserve(runs.bids());
@@ -117,7 +120,7 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
                 let cell = &*entry.cell;
                 let blocked = owner_blocks.and_then(|blocks| why_blocked(blocks, cell, candidate.track));
                 let refusal = match blocked.or(excluded) {
-                    // A cell counts the candidates that play anyway, so that it can explain a low delivery.
+                    // Let the cell count a candidate that plays without promotion, so that it can explain a low delivery.
                     Some(DecisionReason::Organic) if self.kind.has_cutoff() => {
                         Some(cell.pass_organic(&self.query, candidate.track))
                     }
@@ -156,7 +159,8 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         }
     }
 
-    /// Runs `call` with this request in the form that the auction needs.
+    /// Runs `call` with this request in the form that the auction needs. In that form, a campaign is barred from a track
+    /// that is blocked for its owner or that the listener has skipped.
     pub(super) fn with_auction_request<T>(&self, call: impl FnOnce(&AuctionRequest) -> T) -> T {
         let is_barred = |position: u32, cell: &Cell| {
             let track = self.candidates.tracks[position as usize];
@@ -179,13 +183,14 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         })
     }
 
+    /// Picks the winners among the bids so far. It changes nothing, so it can be repeated.
     pub(super) fn contest(&self) -> Awarded {
         self.with_auction_request(|request| self.auction.contest(request, |at| self.entries(at as usize)))
     }
 
-    /// Ends the auction with its final contest, of which these winners are played.
+    /// Lets the cells count the final contest, and measures the listener cost of the slate with the `played` winners.
     pub(super) fn conclude(&mut self, awarded: &Awarded, played: &[Bid]) -> Concluded {
-        // The auction is taken out for a moment, because it changes while it reads the rest of the request.
+        // Move the auction out of `self` for the call, which mutates the auction while it borrows the other fields.
         let mut auction = std::mem::take(&mut self.auction);
         let cells = |position: u32| self.entries(position as usize);
         let concluded = self.with_auction_request(|request| auction.conclude(request, cells, awarded, played));
@@ -193,8 +198,10 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         concluded
     }
 
-    /// Lets the cells count the bids so far, and prepares the auction for the tracks that a proposal adds. `may_have_had_score`
-    /// names the further tracks that may owe their place to a campaign, although the request has found none.
+    /// Replaces the plain auction by an empty one for the proposal `tracks`, after the cells have counted the plain one.
+    ///
+    /// A proposed track that may have been boosted enters the slate only with a token. That applies to each track with a
+    /// campaign, and to each track for whose hash `may_have_had_score` returns true.
     pub(super) fn turn_to_proposal(&mut self, tracks: &[u32], may_have_had_score: impl Fn(u64) -> bool) {
         let by_relevance = std::mem::take(&mut self.auction);
         let cells = |position: u32| self.entries(position as usize);
@@ -221,7 +228,7 @@ fn why_blocked(blocks: &OwnerBlocks, cell: &Cell, track: u64) -> Option<Decision
 }
 
 impl<'a> Scoring<'a, &TrackEntries> {
-    /// The reply needs other nodes, so from now on the request owns what it has found in the catalog.
+    /// Clones the lists that the request has borrowed from the catalog, so that the request can wait for other nodes.
     pub(super) fn into_owned(self) -> Scoring<'a, TrackEntries> {
         Scoring {
             lists: self.lists.into_iter().map(|list| list.cloned()).collect(),

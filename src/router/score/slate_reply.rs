@@ -6,6 +6,8 @@ use andante_campaign::goal::GoalKind;
 use super::{scoring::Scoring, take::Placed};
 use crate::topology::Entry;
 
+/// Lists the slate's tracks in order with their placements, the displaced tracks and the refused winners. A held-out
+/// listener gets the slate without promotion, and the placements are listed separately as hold-outs.
 pub(super) fn reply<L: AsRef<[Entry]>>(
     scoring: &Scoring<L>,
     placed: Placed,
@@ -18,6 +20,7 @@ pub(super) fn reply<L: AsRef<[Entry]>>(
     let is_held_out = placed.options.hold_out;
     let played = if is_held_out { &[] } else { &contest.winners[..] };
     let mut positions = organic.arrange(contest, &candidates.relevances, played);
+    // Fill a slate that is too short with the candidates whose relevances are negative or missing.
     if positions.len() < organic.length() && !is_own {
         positions.extend(candidates.below_range().take(organic.length() - positions.len()));
     }

@@ -32,7 +32,7 @@ impl Placed {
 }
 
 impl<'a, L: AsRef<[Entry]>> Scoring<'a, L> {
-    /// The quote of a winner. There is none if its campaign's price has changed since the bid.
+    /// Describes a winner for the claim of its token. Returns `None` if the campaign's price has changed since the bid.
     fn quote(&self, winner: &Bid) -> Option<Quote<'a>> {
         let Entry { cell } = self.entry(winner);
         let settings = &*cell.view().settings;
@@ -55,8 +55,9 @@ impl<'a, L: AsRef<[Entry]>> Scoring<'a, L> {
 }
 
 impl Router {
-    /// Takes the winners' tokens from this node's cells, until all are decided or need a leader. Campaigns that another
-    /// node has scored (`is_remote`) have no cell here that could issue a token.
+    /// Takes the winners' tokens from this node's cells, and replaces refused winners, until each winner has a token or
+    /// waits for its leader. `is_remote` selects the campaigns that another node has scored. Their winners go straight to
+    /// the leader.
     pub(super) fn take_here<L: AsRef<[Entry]>>(
         &self,
         scoring: &mut Scoring<L>,
@@ -78,14 +79,17 @@ impl Router {
                 }
             }
         }
+        // Count the opportunities of the waiting winners now, so that their actors see the traffic before they plan a grant.
         for winner in &placing.at_leaders {
             let cell = scoring.entry(winner).cell.clone();
             scoring.auction.count_waiting(&scoring.query, &placing.awarded, winner, &cell);
         }
     }
 
-    /// Counts a winner among this node's recent placements, before any node issues its token. Returns whether the cap has room
-    /// for it beside the placements of parallel requests. Without a history, the cell keeps that count itself.
+    /// Records a winner among this node's recent placements, and returns false if that would exceed its frequency cap.
+    ///
+    /// The listener's history lacks the placements of parallel requests, so the node counts those itself. A request without
+    /// a history always passes here, because the cell then checks the cap.
     fn remember_for_cap<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placing: &mut Placing, winner: Bid) -> bool {
         let query = &scoring.query;
         let limit = scoring.entry(&winner).cell.view().settings.frequency;
@@ -102,6 +106,8 @@ impl Router {
         has_room
     }
 
+    /// Asks this node's cell for a winner's token, and records in `placing` whether the winner got one, must ask its
+    /// leader, or was refused.
     fn claim_winner<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placing: &mut Placing, winner: Bid) {
         let Entry { cell } = scoring.entry(&winner);
         let Some(quote) = scoring.quote(&winner) else {
@@ -134,7 +140,7 @@ impl Router {
             winners.push(winner);
             quotes.push(quote);
         }
-        // Without room among the waiting requests, each winner gets one more attempt on this node.
+        // If too many requests are waiting already, end the deadline now. Each winner then gets one attempt on this node.
         let permit = self.workload.admit_counted(Pool::Claims, 1);
         let deadline = if permit.is_ok() { deadline } else { Instant::now() };
         let results = self.claim_all(&mut placing.claim, quotes, deadline).await;
@@ -147,7 +153,8 @@ impl Router {
         }
     }
 
-    /// Turns the final winners into placements, and releases the tokens of winners that have lost after all.
+    /// Turns the final winners and their tokens into placements. A winner of an earlier contest may have lost the final
+    /// one. Its token is released, and it no longer counts towards the listener's frequency cap.
     pub(super) fn hand_out<L: AsRef<[Entry]>>(&self, scoring: &Scoring<L>, placing: Placing) -> Placed {
         let Placing { awarded, mut tokens, refused, remembered, claim, .. } = placing;
         let winners = &awarded.contest.winners;

@@ -20,8 +20,9 @@ pub(super) struct Placing {
     pub(super) at_leaders: Vec<Bid>,
     /// The winners of all contests that got a token.
     pub(super) tokens: Vec<(Bid, Token)>,
-    /// The winners of all contests that got none. The latest contest knows of the first `known_refusals`.
+    /// The winners of all contests that got no token.
     pub(super) refused: Vec<(Bid, ClaimStatus)>,
+    /// How many of the first `refused` winners the latest contest has already excluded.
     known_refusals: usize,
     /// The winners that count among the node's recent placements.
     pub(super) remembered: Vec<Bid>,
@@ -30,7 +31,7 @@ pub(super) struct Placing {
 }
 
 impl Placing {
-    /// Holds the first contest.
+    /// Runs the first contest, and prepares the claim with which its winners will ask for tokens.
     pub(super) fn new<L: AsRef<[Entry]>>(scoring: &Scoring<L>) -> Self {
         assert!(!scoring.kind.is_dry_run(), "a dry run gets no token");
         let awarded = scoring.contest();
@@ -52,16 +53,17 @@ impl Placing {
         }
     }
 
-    /// The winners that should ask for a token now.
+    /// Returns the winners that have not asked for a token yet. After new refusals, it first repeats the contest to replace
+    /// them.
     pub(super) fn next_winners<L: AsRef<[Entry]>>(&mut self, scoring: &mut Scoring<L>) -> Vec<Bid> {
-        // A new contest must know all results of the previous one, or a winner could ask for a second token.
+        // Do not repeat the contest while a winner waits for its leader, or that winner could ask for a second token.
         if self.known_refusals < self.refused.len() && !self.waits_for_leaders() {
             self.contest_again(scoring);
         }
         std::mem::take(&mut self.untried)
     }
 
-    /// Gives the next best bids the positions of the refused winners.
+    /// Repeats the contest without the campaigns that were just refused, and queues the new winners that have no token yet.
     fn contest_again<L: AsRef<[Entry]>>(&mut self, scoring: &mut Scoring<L>) {
         assert!(self.untried.is_empty(), "every winner of the previous contest has asked for a token");
         let mut refusals = Vec::new();

@@ -58,7 +58,8 @@ pub(crate) struct Claim {
 type Open<'a> = (usize, Quote<'a>);
 
 impl Router {
-    /// Claims these quotes before `deadline`. Returns one result for each, in order.
+    /// Gets a token for each quote, and returns the results in the order of the quotes. Quotes that must wait for an
+    /// allowance are retried until shortly before `deadline`, and then fail as unavailable.
     pub(crate) async fn claim_all(
         &self,
         claim: &mut Claim,
@@ -81,7 +82,7 @@ impl Router {
             if open.is_empty() || Instant::now() + LAST_ATTEMPT >= deadline {
                 break;
             }
-            // While these claims are in line, their cells make no bids that would need the same next tokens.
+            // Mark the open claims as waiting, so that their cells make no further bids that need the same next tokens.
             in_line.clear();
             for (_, quote) in &open {
                 if let Some(cell) = self.cell_of(quote) {
@@ -122,7 +123,7 @@ impl Router {
         // Boxed, so that claims without a remote part have small futures.
         let answers = Box::pin(join_all(calls)).await;
         for ((position, quote), attempt) in answers.into_iter().flatten() {
-            // This node must count the leader's token for the frequency cap, as it would count one of its own.
+            // Count a token from the leader towards the listener's frequency cap, just like a token of this node.
             if let Ok(token) = &attempt {
                 if let Some(history) = &mut claim.history {
                     history.add(quote.campaign, self.topology.clock.now_ms());
@@ -160,7 +161,7 @@ impl Router {
         answers
     }
 
-    /// Makes one attempt with this node's cell, if the track may still be promoted.
+    /// Tries once to get a quote's token from this node's cell. It refuses if the track is blocked or the campaign is gone.
     fn claim_here(&self, quote: &Quote, claim: &mut Claim) -> Result<Token, ClaimRefused> {
         let track = track_key(quote.track_id);
         if self.blocked.hashes().contains(&track) {
@@ -178,12 +179,13 @@ impl Router {
         self.claim_from(&cell, quote, claim)
     }
 
-    /// Makes one attempt with the cell that has made the bid.
+    /// Tries once to take a token from `cell`, and signs it. It also adds the placement to the claim's history, and reports
+    /// it to the book if the request measures lift.
     pub(crate) fn claim_from(&self, cell: &Cell, quote: &Quote, claim: &mut Claim) -> Result<Token, ClaimRefused> {
         let Quote { surface, arm, .. } = *quote;
         let options = claim.options;
         let track = track_key(quote.track_id);
-        // The claim needs no surface hash, because an unchanged campaign has the same targeting as at the bid.
+        // Pass 0 as the surface's hash. The bid has checked the targeting, and a campaign that has changed since is refused.
         let query = self.score_query(quote.listener, 0, &quote.market);
         let query = ScoreQuery { history: claim.history.as_ref(), ..query };
         let awaits_allowance = || {
@@ -202,7 +204,7 @@ impl Router {
         } else {
             Method::default()
         };
-        // Lift compares all listeners who had a winner, so the book must learn of this one even if no report follows.
+        // Report the claim to the book now. Lift compares all listeners who had a winner, even if no play report follows.
         if options.measures_lift {
             let claimed = Outcome {
                 campaign: cell.key,
@@ -245,7 +247,7 @@ impl Router {
         Ok(token)
     }
 
-    /// Has another node make one attempt for each of these quotes.
+    /// Asks `node` once for the token of each quote, and returns each quote with its result.
     async fn claim_at<'a>(
         &self,
         node: NodeId,
@@ -264,6 +266,7 @@ impl Router {
             history: claim.history.as_ref().map(|history| history_for_peer(history, campaigns)),
             ..peer::TakeRequest::default()
         };
+        // The call also carries the reports of these campaigns' cells, and the response has the leader's answers to them.
         let carried =
             Carried::add(&self.topology, quotes.iter().filter_map(|(_, quote)| self.cell_of(quote)), &mut call);
         let mut response = self.shared_calls.take(&self.topology, node, call, deadline).await.ok();
@@ -273,7 +276,8 @@ impl Router {
     }
 }
 
-/// What another node's answer to a claim means. There is no answer if the call has failed.
+/// Converts another node's answer to a claim into a token or a refusal. `answer` is `None` if the call has failed. That
+/// refusal is final, because the call may have taken a token.
 fn token_from_peer(answer: Option<peer::Taken>) -> Result<Token, ClaimRefused> {
     let Some(answer) = answer else { return Err(ClaimRefused::Final(ClaimStatus::Unavailable)) };
     let status = ClaimStatus::try_from(answer.claim_status);

@@ -36,13 +36,13 @@ impl Token {
 }
 
 impl Router {
-    /// Mints the token of a take. `origin` has the surface, the arm, the track and the hold-out flag. `hold_ms` is the
-    /// request's own hold time, or 0.
+    /// Signs the token that a cell has just issued, and adds its expiry and the price that the caller sees. `origin` has the
+    /// surface, the arm, the track and the hold-out flag. `hold_ms` can shorten the hold time, and is otherwise 0.
     pub(crate) fn mint(&self, query: &ScoreQuery, cell: &Cell, taken: Taken, origin: Origin, hold_ms: u64) -> Token {
         let effective_hold_ms = if hold_ms == 0 { taken.hold_ms } else { hold_ms.min(taken.hold_ms) };
         let mut expires_ms = query.now_ms + effective_hold_ms;
-        // A hold-out's token also covers the late window. If the listener plays the track days later without promotion,
-        // the promotion would only have brought that stream forward.
+        // Keep a hold-out's token valid through the late window, so that lift also sees a stream that comes days later.
+        // Promotion would only have brought such a stream forward.
         if origin.hold_out && origin.method.measures_late() && hold_ms == 0 {
             expires_ms += cell.view().settings.late_window_ms;
         }
@@ -61,7 +61,7 @@ impl Router {
         let price_micros = if origin.hold_out {
             0
         } else if taken.price_micros == 1 {
-            // A campaign that counts plays instead of money has an internal price of 1. Only then are the settings needed.
+            // An internal price of 1 may stand for one play of a campaign that counts plays, so the settings convert it.
             cell.view().settings.money(1)
         } else {
             taken.price_micros
@@ -80,6 +80,7 @@ impl Router {
         else {
             return;
         };
+        // Skip a token whose request had a history, because the history counts that placement.
         if !matches!(details, TokenDetails::V3(origin) if origin.has_history) {
             let at_ms = self.topology.clock.now_ms();
             count_listeners(

@@ -30,7 +30,7 @@ use super::{
     validate_scores,
 };
 
-/// The status quotes at most this many characters of an invalid value.
+/// The cluster's status quotes at most this many characters of an invalid value.
 const QUOTED_CHARS_MAX: usize = 40;
 
 const METHODS: [Method; 3] = [Method::BuildSlate, Method::GetScores, Method::FinishSlate];
@@ -69,6 +69,7 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
         self.others.poll_ready(cx)
     }
 
+    /// Answers a call of `SlateService` with its method's decoder and handler. Any other call goes to the inner service.
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let Some(method) = method_of(&request) else {
             return Either::Right(self.others.call(request));
@@ -90,8 +91,10 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
     }
 }
 
-/// Reads a request's message, and gives it to its handler. The handler counts the call. A call that its caller has given up
-/// before that is counted here, because the metrics would otherwise miss a node that stalls.
+/// Decodes a request's message, passes it to `handler`, and returns the encoded response.
+///
+/// The handler records its call in the metrics. This function records a call that never reaches the handler, for example
+/// because its caller has given up. The metrics would otherwise miss a node that stalls.
 async fn answer<Call: Send + 'static, Reply: IntoBytes + Send + 'static, Answer>(
     api: &Api,
     method: Method,
@@ -102,15 +105,15 @@ async fn answer<Call: Send + 'static, Reply: IntoBytes + Send + 'static, Answer>
 where
     Answer: Future<Output = Result<Response<Reply>, Status>>,
 {
-    let mut unread = Some(api.node.metrics().rpc.begin(method));
+    let mut unhandled_call = Some(api.node.metrics().rpc.begin(method));
     let service = service_fn(|call| {
-        if let Some(count) = unread.take() {
+        if let Some(count) = unhandled_call.take() {
             count.discard();
         }
         handler(call)
     });
     let response = grpc(decode).unary(service, request).await;
-    if let Some(count) = unread {
+    if let Some(count) = unhandled_call {
         let status = Status::from_header_map(response.headers()).unwrap_or_else(|| Status::cancelled(""));
         // tonic describes a request that ended before its message in these words.
         let is_given_up = status.message().starts_with("Missing request message");
@@ -119,6 +122,7 @@ where
     response
 }
 
+/// Handles `BuildSlate`: admits and validates the request, and lets the router build the slate.
 async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<v1::BuildSlateResponse>, Status> {
     let call = request.get_ref();
     api.answer(Method::BuildSlate, request.metadata(), &call.fields.request_id, |deadline| async move {
@@ -133,25 +137,28 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
     .await
 }
 
+/// Handles `GetScores`: admits and validates the request, and returns the router's boost for each candidate.
 async fn get_scores(api: &Api, request: Request<ScoresCall>) -> Result<Response<v1::GetScoresResponse>, Status> {
     let call = request.get_ref();
     api.answer(Method::GetScores, request.metadata(), &call.slate.fields.request_id, |deadline| async move {
         let _permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        // A client whose first call is refused makes no second one, so the status learns of the mistake only here.
+        // Record an invalid request although valid ones are not counted here. A ranker sends no `FinishSlate` after a
+        // refused `GetScores`, so the cluster's status would never show the mistake.
         validate_scores::build_slate(&call.slate).map_err(|violations| invalid(api, &call.slate.fields, violations))?;
-        check_level(api)?;
+        check_feature_level(api)?;
         check_can_score(api)?;
         Ok(api.node.router().get_scores(call, deadline).await)
     })
     .await
 }
 
+/// Handles `FinishSlate`: admits and validates the request, and lets the router turn the ranker's proposal into a slate.
 async fn finish_slate(api: &Api, request: Request<FinishCall>) -> Result<Response<v1::FinishSlateResponse>, Status> {
     let call = request.get_ref();
     api.answer(Method::FinishSlate, request.metadata(), &call.slate.fields.request_id, |deadline| async move {
         let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
         validate_scores::finish_slate(call).map_err(|violations| invalid(api, &call.slate.fields, violations))?;
-        check_level(api)?;
+        check_feature_level(api)?;
         check_can_score(api)?;
         let reply = api.node.router().finish_slate(call, Some(permit), deadline).await;
         show_to_observer(api, &call.slate, &reply);
@@ -160,10 +167,12 @@ async fn finish_slate(api: &Api, request: Request<FinishCall>) -> Result<Respons
     .await
 }
 
-fn check_level(api: &Api) -> Result<(), ApiError> {
+/// Refuses the call until all nodes of the cluster understand scores and proposals.
+fn check_feature_level(api: &Api) -> Result<(), ApiError> {
     ApiError::unless_level(api.node.router().feature_level(), feature::PROPOSALS, "scores and proposals")
 }
 
+/// Refuses the call as unavailable if this node can score no shard, so that the client tries another node.
 fn check_can_score(api: &Api) -> Result<(), ApiError> {
     if api.node.router().can_score() {
         return Ok(());
@@ -172,6 +181,7 @@ fn check_can_score(api: &Api) -> Result<(), ApiError> {
     Err(ReadError::Unavailable { reason: reason.into(), retry_after_ms: 1 }.into())
 }
 
+/// Reports a request with its placements and hold-outs to the node's observer, if the node has one.
 fn show_to_observer(api: &Api, call: &SlateCall, reply: &v1::BuildSlateResponse) {
     if let Some(observer) = &api.observer {
         observer.asked(&call.fields, call.history.as_ref().map(|history| history.times_ms.len()));
@@ -179,15 +189,19 @@ fn show_to_observer(api: &Api, call: &SlateCall, reply: &v1::BuildSlateResponse)
     }
 }
 
-/// Counts an invalid request in the funnel, and returns its refusal.
+/// Returns the error for an invalid request. It also reports the first violation to the node's observer, if there is one,
+/// and counts it in the funnel, so that the cluster's status can say why requests are refused.
 fn invalid(api: &Api, request: &v1::BuildSlateRequest, violations: Vec<FieldViolation>) -> ApiError {
     let v1::BuildSlateRequest { surface, market, .. } = request;
     if let Some(FieldViolation { field, description, .. }) = violations.first() {
         let reason = || {
-            let given = [("surface", surface), ("market", market)].into_iter().find(|(name, _)| name == field);
-            let quoted = given.map(|(_, value)| String::from_iter(value.chars().take(QUOTED_CHARS_MAX)));
-            let quoted = quoted.map(|value| format!(", but is {value:?}")).unwrap_or_default();
-            format!("`{field}` {description}{quoted}")
+            let value = match field.as_str() {
+                "surface" => surface,
+                "market" => market,
+                _ => return format!("`{field}` {description}"),
+            };
+            let quoted: String = value.chars().take(QUOTED_CHARS_MAX).collect();
+            format!("`{field}` {description}, but is {quoted:?}")
         };
         if let Some(observer) = &api.observer {
             observer.refused(reason());
