@@ -39,11 +39,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The argument with which the program makes the calls.
 const CALL: &str = "--call";
-/// The functions through which Rust's allocations and reallocations enter mimalloc.
-const ALLOCATING: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
+/// The functions through which Rust's allocations and reallocations reach the allocator.
+const ALLOCATING: [&str; 3] = ["__rustc::__rust_alloc", "__rustc::__rust_alloc_zeroed", "__rustc::__rust_realloc"];
 
 /// The task of an actor. Its steps fall into the calls of one row or another by chance, so they are not counted.
-const ACTORS: &str = "ractor::actor::ActorRuntime<TActor>::start::{{closure}}::{{closure}}::{{closure}}";
+const ACTORS: &str = "<ractor::actor::ActorRuntime<*>>::start::{closure#0}::{closure#0}::{closure#0}";
 
 /// The calls that give each campaign an actor and an allowance, and the calls that are counted for each row.
 const WARM_UP_CALLS: u64 = 3_000;
