@@ -150,10 +150,10 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
                 format!("{:.0}", median(|round| round.cpu_micros)),
                 format!("{:.2}", median(|round| round.p50_micros) / 1e3),
                 format!("{:.1}", median(|round| round.p99_micros) / 1e3),
-                format!("{:.2}", counts.placements / counts.requests),
-                format!("{:.3}", counts.entries / counts.billings),
-                format!("{:.3}", counts.syncs / counts.billings),
-                format!("{:.0}", counts.disk_bytes / counts.billings),
+                format!("{:.2}", counts.placements / counts.requests.max(1.0)),
+                format!("{:.3}", counts.per_billing(counts.entries)),
+                format!("{:.3}", counts.per_billing(counts.syncs)),
+                format!("{:.0}", counts.per_billing(counts.disk_bytes)),
             ];
             println!("{}", row.join("  "));
             costs.add_row(row);
@@ -164,10 +164,10 @@ pub(crate) async fn compare(args: &Args) -> anyhow::Result<Vec<String>> {
         let is_alike = matches!(flow.rate, Rate::Idle) || (new / old - 1.0).abs() <= PLACEMENTS_APART_MAX;
         ensure!(is_alike, "in {}, the slates have {old:.2} and {new:.2} placements", flow.name);
         let ratio = |of: fn(&Round) -> f64| ratios(rounds.iter().map(|[old, new]| of(new) / of(old)));
-        let disk = (each[1].disk_bytes / each[1].billings) / (each[0].disk_bytes / each[0].billings);
+        let disk = each[1].per_billing(each[1].disk_bytes) / each[0].per_billing(each[0].disk_bytes).max(1.0);
         let cpu = ratio(|round| round.cpu_micros);
         let rate = ratio(|round| round.per_s);
-        let p99 = ratio(|round| round.p99_micros);
+        let p99 = ratio(|round| round.p99_micros.max(1.0));
         compared.add_row([flow.name.to_owned(), cpu, rate, p99, format!("{disk:.2} x")]);
     }
     let units = "CPU time and placements are those of a request. Entries, syncs and disk bytes are those of a billing.";
@@ -200,6 +200,11 @@ struct FlowCounts {
 }
 
 impl FlowCounts {
+    /// Divides a count by the billings. An idle cluster has none, so it gets the whole count.
+    fn per_billing(&self, count: f64) -> f64 {
+        count / self.billings.max(1.0)
+    }
+
     fn since(self, before: Self) -> Self {
         Self {
             requests: self.requests - before.requests,

@@ -16,7 +16,7 @@ use andante_api::v1::{
 };
 use andante_tools::{
     bench::Mix,
-    load::{Flow, finish_request, own_slate_request},
+    load::{CancellationToken, Flow, closed_loop, finish_request, own_slate_request},
 };
 use anyhow::{Context as _, ensure};
 use futures::future::try_join_all;
@@ -35,6 +35,8 @@ use super::{
 
 /// The number of campaigns on a node that has many.
 const MANY_CAMPAIGNS: usize = 100_000;
+/// The callers that wake these campaigns up.
+const WAKING_CALLERS: usize = 512;
 /// The length of a round of warm-up. Such rounds repeat until the campaigns are active and have allowances.
 const WARM_UP: Duration = Duration::from_secs(5);
 const WARM_UPS_MAX: usize = 12;
@@ -67,6 +69,9 @@ pub(crate) async fn many(args: &Args) -> anyhow::Result<Vec<Row>> {
     for program in &args.programs {
         let many = Mix { campaigns: MANY_CAMPAIGNS, ..mix(Flow::Slate) };
         let sides = [Side::start(program, mix(Flow::Slate)).await?, Side::start(program, many).await?];
+        for side in &sides {
+            side.wake_campaigns().await?;
+        }
         let name = |_| format!("a finished slate with 100,000 campaigns, beside 2,000: {}", program.display());
         rows.extend(measure(args, &sides, name).await?);
     }
@@ -153,6 +158,17 @@ impl Side {
         let requests = requests(&mix, mix.campaigns as u64).iter().map(|it| Prepared::new(mix.flow, it)).collect();
         let caller = Arc::new(Caller { channel: channels.swap_remove(0), flow: mix.flow, requests, sent: 0.into() });
         Ok(Self { caller, pids, node })
+    }
+
+    /// Sends enough requests to give each of many campaigns an actor and an allowance. A slate waits for the first allowance of
+    /// its winners, so this would take many minutes with the usual number of callers.
+    async fn wake_campaigns(&self) -> anyhow::Result<()> {
+        let caller = self.caller.clone();
+        let send = move |_, _| {
+            let caller = caller.clone();
+            async move { caller.request().await.map(drop) }
+        };
+        closed_loop(WAKING_CALLERS, 2 * MANY_CAMPAIGNS as u64, CancellationToken::new(), send).await
     }
 
     /// The average placements of a slate.
