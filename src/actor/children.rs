@@ -184,7 +184,10 @@ impl Children {
     /// holders. A due campaign beyond that limit joins the backlog, and one whose actor has failed waits for its restart
     /// time.
     async fn start_some(&mut self, myself: &ActorRef<ShardMessage>, due: BTreeSet<u64>, now_ms: u64, mut left: usize) {
-        let mut due = due.into_iter();
+        // A slate waits for the tokens of its winners, so their campaigns go before those that have only had a candidate.
+        let has_waiting_claim = |key: &u64| self.args.shard.cell(*key).is_some_and(|cell| cell.has_waiting_claim());
+        let (awaited, others): (Vec<u64>, Vec<u64>) = due.into_iter().partition(has_waiting_claim);
+        let mut due = awaited.into_iter().chain(others);
         loop {
             let next = match due.next() {
                 None if left > 0 => self.backlog.pop_first(),

@@ -57,8 +57,9 @@ pub enum ClaimRefused {
 impl Cell {
     /// Issues a token for a bid that was made at this `revision` of the campaign.
     ///
-    /// `awaits_allowance` is called only on the leader, and only if it has no token. It returns the result of
-    /// [`Cell::awaits_allowance`] for the leader's book.
+    /// If the leader has no token, it calls `awaits_allowance` to ask its book whether more tokens will come (see
+    /// [`Cell::awaits_allowance`]). If they will, the caller may try again. Otherwise the budget is used up, and the refusal is
+    /// final.
     pub fn claim(
         &self,
         query: &ScoreQuery,
@@ -155,6 +156,11 @@ impl Cell {
         if self.capped_until_ms() != until_ms {
             self.activity().claims.capped_until_ms.store(until_ms, Ordering::Relaxed);
         }
+    }
+
+    /// Whether a claim has found no token since the actor's latest step.
+    pub(crate) fn has_waiting_claim(&self) -> bool {
+        self.activity.get().is_some_and(|activity| activity.claims.waits.load(Ordering::Relaxed))
     }
 
     /// Counts the loss of a claim that has waited until its deadline. For the next `PAUSE_MS`, the cell does not bid in the
