@@ -3,6 +3,7 @@
 //! `tracks` makes the rows by track and by artist, and `audiences` gathers the listeners of rows.
 
 mod audiences;
+mod key_text;
 mod tracks;
 
 use std::{
@@ -31,6 +32,7 @@ use prost::Message as _;
 
 use self::{
     audiences::{Audiences, Listeners},
+    key_text::KeyText,
     tracks::Tracks,
 };
 
@@ -39,12 +41,14 @@ const OPT_IN: &str = "(opt-in)";
 
 /// The owner, the campaign, the kind and the key of a row.
 type Group = (String, String, ReportRowKind, String);
+/// A [`Group`] as the key of a map.
+type GroupKey = (KeyText, KeyText, ReportRowKind, KeyText);
 
 /// The rows of a report so far.
 #[derive(Default)]
 pub struct Report {
     /// A map moves its values when it grows, so these large ones are boxed.
-    rows: BTreeMap<Group, Box<Sum>>,
+    rows: BTreeMap<GroupKey, Box<Sum>>,
     /// The rows by owner and day, which many campaigns share. They get their keys as text only at the end.
     days: BTreeMap<String, BTreeMap<u32, ReportFigures>>,
     /// The totals by track that wait for the register.
@@ -245,13 +249,17 @@ impl Report {
         report.finish(query).await
     }
 
-    fn add_row(&mut self, group: Group, added: Sum) {
+    fn add_row(&mut self, (owner, campaign, kind, key): Group, added: Sum) {
+        let group: GroupKey = (owner.into(), campaign.into(), kind, key.into());
         let sum = self.rows.entry(group).or_insert_with(|| Box::new(Sum { deleted: true, ..Sum::default() }));
         sum.display_name = added.display_name;
         sum.deleted &= added.deleted;
         // Only some campaigns may know the artist, and the order of the parts must not matter.
-        sum.title = added.title.max(std::mem::take(&mut sum.title));
-        sum.artist = added.artist.max(std::mem::take(&mut sum.artist));
+        for (known, added) in [(&mut sum.title, added.title), (&mut sum.artist, added.artist)] {
+            if !added.is_empty() && (known.is_empty() || added > *known) {
+                *known = added;
+            }
+        }
         sum.audience = added.audience;
         add_figures(&mut sum.figures, &added.figures);
     }
@@ -265,18 +273,21 @@ impl Report {
                 self.add_row(group, Sum { figures, ..Sum::default() });
             }
         }
-        let row = |((owner, campaign, kind, key), sum): (Group, Box<Sum>)| ReportRow {
-            opt_in: campaign == OPT_IN,
-            owner,
-            campaign,
-            display_name: sum.display_name,
-            deleted: sum.deleted,
-            kind: kind.into(),
-            key,
-            figures: Some(sum.figures),
-            title: sum.title,
-            artist: sum.artist,
-            audience: sum.audience,
+        let row = |((owner, campaign, kind, key), sum): (GroupKey, Box<Sum>)| {
+            let campaign = String::from(campaign);
+            ReportRow {
+                opt_in: campaign == OPT_IN,
+                owner: owner.into(),
+                campaign,
+                display_name: sum.display_name,
+                deleted: sum.deleted,
+                kind: kind.into(),
+                key: key.into(),
+                figures: Some(sum.figures),
+                title: sum.title,
+                artist: sum.artist,
+                audience: sum.audience,
+            }
         };
         let summary = ReportSummary {
             undated_micros: self.undated_micros,

@@ -12,13 +12,13 @@ use andante_campaign::{
 use andante_router::peer::v1::RowAudience;
 use prost::Message as _;
 
-use super::{Heading, has_listeners};
+use super::{Heading, KeyText, has_listeners};
 
 /// About as much memory as one row takes.
 const ROW_BYTES: usize = 256;
 
 /// The owner, the campaign and the artist of a row.
-type RowKey = (String, String, String);
+type RowKey = (KeyText, KeyText, KeyText);
 
 /// The listeners of one row so far.
 #[derive(Default)]
@@ -100,12 +100,13 @@ impl Audiences {
     }
 
     pub(super) fn add(&mut self, heading: &Heading, artist: String, listeners: &Listeners) {
-        self.open.entry((heading.owner.clone(), heading.campaign.clone(), artist)).or_default().merge(listeners);
+        let key: RowKey = (heading.owner.clone().into(), heading.campaign.clone().into(), artist.into());
+        self.open.entry(key).or_default().merge(listeners);
     }
 
     /// Removes the listeners of a complete row, and estimates them if they are known.
     pub(super) fn take(&mut self, row: &ReportRow) -> Option<v1::Audience> {
-        let key = (row.owner.clone(), row.campaign.clone(), row.key.clone());
+        let key: RowKey = (row.owner.clone().into(), row.campaign.clone().into(), row.key.clone().into());
         let listeners = match self.merged.remove(&key) {
             Some(merged) => Listeners::from_wire(&merged).ok()?,
             None => self.open.remove(&key).unwrap_or_default(),
@@ -122,7 +123,12 @@ impl Audiences {
         let mut rows = Vec::with_capacity(self.open.len());
         for ((owner, campaign, key), listeners) in self.open {
             checkpoint().await;
-            rows.push(RowAudience { owner, campaign, key, ..listeners.to_wire() });
+            rows.push(RowAudience {
+                owner: owner.into(),
+                campaign: campaign.into(),
+                key: key.into(),
+                ..listeners.to_wire()
+            });
         }
         (self.total.to_wire(), rows)
     }
@@ -134,7 +140,7 @@ impl Audiences {
         }
         for RowAudience { owner, campaign, key, sketches, is_partial } in rows {
             checkpoint().await;
-            let key = (owner, campaign, key);
+            let key: RowKey = (owner.into(), campaign.into(), key.into());
             let mut row = RowAudience { sketches, is_partial, ..RowAudience::default() };
             if let Some(earlier) = self.merged.get(&key) {
                 let mut listeners = Listeners::from_wire(earlier)?;
