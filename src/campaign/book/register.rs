@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use memchr::{memchr, memrchr};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
@@ -411,14 +412,14 @@ fn lines(page: &[u8]) -> impl Iterator<Item = &str> {
 
 /// Finds the line of a track by bisecting the bytes of its page, so that it reads only a few of the other lines.
 fn line_of<'a>(page: &'a [u8], id: &str) -> Option<&'a [u8]> {
-    let is_end = |byte: &u8| *byte == b'\n';
     let mut rest = page;
     while !rest.is_empty() {
-        let start = rest[..rest.len() / 2].iter().rposition(is_end).map_or(0, |end| end + 1);
-        let line = rest[start..].split(is_end).next()?;
-        let found = line.split(|byte| *byte == b'\t').next()?;
+        let start = memrchr(b'\n', &rest[..rest.len() / 2]).map_or(0, |end| end + 1);
+        let end = memchr(b'\n', &rest[start..]).map_or(rest.len(), |length| start + length);
+        let line = &rest[start..end];
+        let found = &line[..memchr(b'\t', line).unwrap_or(line.len())];
         match found.cmp(id.as_bytes()) {
-            Ordering::Less => rest = rest.get(start + line.len() + 1..)?,
+            Ordering::Less => rest = rest.get(end + 1..)?,
             Ordering::Greater => rest = &rest[..start],
             Ordering::Equal => return Some(line),
         }
