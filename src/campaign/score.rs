@@ -54,21 +54,6 @@ impl Throttle {
 /// many candidates with the same value. The variation also keeps one of two equal campaigns from always being ahead.
 pub const SCATTER: f64 = 0.1;
 
-/// Up to this multiple of the typical relevance, a value is proportional to the relevance.
-const LINEAR_VALUE_MAX: f64 = 16.0;
-
-/// Returns the value of a candidate whose relevance is this multiple of the typical one. That is the multiple itself up to
-/// `LINEAR_VALUE_MAX`. Above it, the value grows only logarithmically, so that one outlier cannot dominate a campaign's
-/// mean.
-#[inline]
-pub fn bounded(multiple: f64) -> f64 {
-    if multiple > LINEAR_VALUE_MAX {
-        LINEAR_VALUE_MAX * (1.0 + (multiple.min(f64::MAX) / LINEAR_VALUE_MAX).ln())
-    } else {
-        multiple
-    }
-}
-
 /// Varies a value by a random number in [0, 1). See [`SCATTER`].
 #[inline]
 pub fn scattered(value: f64, chance: f64) -> f64 {

@@ -6,8 +6,7 @@ use super::*;
 use crate::{
     goal::Goal,
     merge::chance,
-    relevance::SourceScale,
-    score::{bounded, scattered},
+    score::{need, scattered, value_of_need},
 };
 
 const START_MS: u64 = 1_704_067_200_000;
@@ -43,7 +42,6 @@ impl Odd {
 fn placements_after(odd: Odd, planned_per_s: u64) -> u64 {
     let settings = Settings { goal: Goal::Money(86_400 * planned_per_s * PRICE_MICROS), ..tests::settings() };
     let mut pacer = Pacer::new(settings, Arc::new(Shape::flat()));
-    let mut source = SourceScale::default();
     let measured = odd.end() + 30 * REQUESTS_PER_S..odd.end() + 90 * REQUESTS_PER_S;
     let mut input = StepInput::default();
     let mut placements = 0;
@@ -52,7 +50,8 @@ fn placements_after(odd: Odd, planned_per_s: u64) -> u64 {
         let (own_factor, others_factor) = odd.factors(request);
         let relevances: Vec<f64> =
             (0..CANDIDATES).map(|i| random(i) * if i == 0 { own_factor } else { others_factor }).collect();
-        let value = scattered(bounded(relevances[0] / source.learn(relevances.iter().copied())), random(CANDIDATES));
+        let cutoff = relevances[1..].iter().copied().fold(0.0, f64::max);
+        let value = scattered(value_of_need(need(relevances[0], cutoff)), random(CANDIDATES));
         input.ratios[input.opportunities as usize] = (value / PRICE_MICROS as f64) as f32;
         input.opportunities += 1;
         input.value_sum += value;
