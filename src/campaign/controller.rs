@@ -281,7 +281,7 @@ impl Controller {
         assert!(grants.iter().all(|grant| grant.n > 0), "a grant asks for at least one token");
 
         let mut checkpoint = None;
-        if saved_candidates(&traffic) > 0 && self.is_checkpoint_due(now_ms, campaign) {
+        if candidates_to_save(&traffic) > 0 && self.is_checkpoint_due(now_ms, campaign) {
             checkpoint = Some(self.checkpoint(now_ms));
         }
         Decision {
@@ -373,7 +373,7 @@ impl Controller {
         let now_ms = time.now_ms;
         let mut traffic = self.sharing.learn(seen.traffic, &seen.reports);
         self.sharing.forget_lost(campaign);
-        self.unsaved += saved_candidates(&traffic);
+        self.unsaved += candidates_to_save(&traffic);
         self.displaced = self.displaced.saturating_add(traffic.displaced).max(campaign.counters.displaced);
         if traffic.opportunities > 0 {
             self.last_traffic_ms = now_ms;
@@ -576,10 +576,10 @@ fn wake_ms(campaign: &CampaignState, today: Option<Today>, ends_ms: u64) -> u64 
     ends_ms + (campaign.key >> 32) % spread_ms
 }
 
-/// Counts the candidates of a step that bring the next checkpoint nearer. These are the step's opportunities. A step
-/// without any counts its lost, spared and displaced candidates instead, because checkpoints also store hindrances and
-/// protection credit.
-fn saved_candidates(traffic: &StepInput) -> u64 {
+/// Counts the candidates from which a step has learned something that a checkpoint should save. These are usually the step's
+/// opportunities. A step without opportunities counts the candidates that could not be promoted, that were protected or that
+/// were displaced, because a checkpoint also saves why a campaign cannot bid and how much protection it has earned.
+fn candidates_to_save(traffic: &StepInput) -> u64 {
     if traffic.opportunities > 0 {
         return traffic.opportunities;
     }

@@ -334,7 +334,8 @@ impl Pacer {
         self.protection.paid_plays = plays;
     }
 
-    /// Reads what has become of the campaign's tokens. `day` is the current one, if the campaign has days of its own.
+    /// Finds the tokens whose hold time has ended without a report, and estimates what they will still bill. `day` is the number
+    /// of the current day, if the campaign has a daily cap or a time zone.
     pub(crate) fn watch_silence(
         &mut self,
         book: &Book,
@@ -572,7 +573,7 @@ impl Pacer {
         planned_ms.max(self.usual_ms_between_opportunities().unwrap_or(0.0) / self.placed_share())
     }
 
-    /// Usual time between two steps with opportunities, milliseconds; `None` before the second one.
+    /// The usual time between two opportunities, as a geometric mean. It is `None` until two steps have had opportunities.
     pub fn usual_ms_between_opportunities(&self) -> Option<f64> {
         (self.gaps.count > 0.0).then(|| (self.gaps.mass / self.gaps.count).exp())
     }

@@ -70,7 +70,8 @@ const FLAT: Shape = {
     Shape { before }
 };
 
-/// Hours for which an hour of the day must be observed to weigh as much as its prior.
+/// The traffic of each hour of the day is a weighted mean of the campaign's observations and of its markets' usual pattern. The
+/// pattern weighs as much as this many hours of observations.
 const DAY_PRIOR_HOURS: f64 = 1.0;
 
 /// Hours for which an hour of the week must be observed to weigh as much as the same hour of all days.
@@ -259,9 +260,11 @@ impl Traffic {
         self.window_ms = window_ms(flight_ms);
     }
 
-    /// Learns the level, the shape and the rhythm from `n` opportunities that have come since the previous ones. The very
-    /// first call only starts the clock. A call with `n = 0` learns nothing, and its time is counted with the next
-    /// opportunities.
+    /// Learns from `n` opportunities that have come since the previous ones: how much traffic there is (the level), how it varies
+    /// over the week (the shape), and whether it comes in batches (the rhythm).
+    ///
+    /// The first call has no previous time to measure from, so it teaches only the rhythm. The same holds after a restart from a
+    /// recent checkpoint. A call with `n = 0` learns nothing, and its time is counted with the next opportunities.
     pub fn observe(&mut self, now_ms: u64, n: u64) {
         let is_restored = std::mem::take(&mut self.is_restored);
         let mut last_ms = self.last_ms;

@@ -1,4 +1,4 @@
-//! Counts the final contest of an auction.
+//! Ends an auction. It tells each campaign what became of its bids, and computes what the slate costs the listener.
 
 use andante_api::v1::DecisionReason;
 use andante_campaign::{listener_cost::SlateCost, merge::Bid, opt_in::OptInSlate, slate::Contest};

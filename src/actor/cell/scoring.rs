@@ -116,7 +116,7 @@ impl OffTarget {
         }
     }
 
-    /// The inverse of [`OffTarget::code`].
+    /// The inverse of [`OffTarget::code`]. Only nodes of 0.8.0 send code 1 during an upgrade, for a request without a slate.
     pub fn from_code(code: u16) -> Self {
         match code {
             0 => Self::Surface,

@@ -254,7 +254,7 @@ impl Book {
         });
         self.list_owners(&spec.name, [spec.owner.as_str()]);
         self.drop_outdated_restrictions(at, changes_hands);
-        self.mark(at, Part::Settings);
+        self.mark_unsaved(at, Part::Settings);
         Ok(())
     }
 
@@ -301,7 +301,7 @@ impl Book {
                 });
             } else if set.remember_unchanged && !asked.id.is_empty() {
                 book.state_mut(at).remember(asked, operation);
-                book.mark(at, Part::Ledger);
+                book.mark_unsaved(at, Part::Ledger);
             }
             book.update_pause_lock(at, asked);
             Ok(())
@@ -409,12 +409,12 @@ impl Book {
     /// Finishes a change of settings or state. It marks the records, adds the effect, and removes the campaign if it is
     /// deleted and has no open allowance.
     fn after_change(&mut self, at: u32) -> Reply {
-        self.mark(at, Part::Ledger);
+        self.mark_unsaved(at, Part::Ledger);
         let state = self.state(at);
         let key = state.key;
         let incarnation = state.incarnation;
         if state.revision == 1 {
-            self.mark(at, Part::Settings);
+            self.mark_unsaved(at, Part::Settings);
         }
         self.effects.events.push(Effect::Changed { key, incarnation });
         self.reply_after_removal(at)

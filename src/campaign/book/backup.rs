@@ -363,7 +363,7 @@ impl Book {
         restore: &RestoreCampaigns,
     ) -> Result<(), Refused> {
         for removed in &restore.final_ledgers {
-            if !is_final_ledger(removed) || !self.has_older_incarnation(removed) {
+            if !is_final_ledger(removed) || !self.can_store_history(removed) {
                 return Err(Refused::new(Refusal::Invalid, "the final ledger of a deleted campaign is invalid"));
             }
         }
@@ -393,9 +393,9 @@ impl Book {
         Ok(())
     }
 
-    /// Whether a removed campaign's incarnation is lower than that of any present or future campaign of the same name. Its
-    /// history is stored under that incarnation, so no other campaign may get it. An entry without a history always passes.
-    fn has_older_incarnation(&self, removed: &proto::Campaign) -> bool {
+    /// Whether the history of a removed campaign can be stored without a clash. A history is stored under its campaign's
+    /// incarnation, so that number must be lower than that of any present or future campaign of the same name.
+    fn can_store_history(&self, removed: &proto::Campaign) -> bool {
         if removed.archive.is_empty() {
             return true;
         }
@@ -461,7 +461,7 @@ impl Book {
         self.feed_totals(FeedEvent::Restored, &self.state(at).to_proto(), at_ms, splits_owners);
         // Mark all of the campaign's records for saving, because none is on this cluster's disks yet.
         for part in Part::ALL {
-            self.mark(at, part);
+            self.mark_unsaved(at, part);
         }
         for number in numbers {
             self.mark_allowance(at, number);

@@ -52,7 +52,7 @@ impl Book {
             let Some((_, key)) = self.removals.first().copied().filter(is_due) else { break };
             let at = self.by_key[&key];
             self.change_indexed(at, |state| state.awaits_late_plays = false);
-            self.mark(at, Part::Ledger);
+            self.mark_unsaved(at, Part::Ledger);
             self.remove_if_deleted(at);
         }
 
@@ -162,7 +162,7 @@ impl Book {
                 state.move_terms_back(now_ms);
                 pages = state.cap_plays.move_back(now_ms);
             });
-            self.mark(at, Part::Ledger);
+            self.mark_unsaved(at, Part::Ledger);
             pages.into_iter().for_each(|page| self.mark_cap_plays(at, page));
         }
         let state = self.state(at);

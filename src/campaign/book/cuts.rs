@@ -145,7 +145,7 @@ impl Book {
             }
             reserve.micros > 0 || open.keys().any(|open| reserve.covers(*open))
         });
-        self.mark(at, Part::Ledger);
+        self.mark_unsaved(at, Part::Ledger);
         self.effects.events.push(Effect::CutReserveChanged { key, incarnation });
     }
 

@@ -79,7 +79,7 @@ impl Book {
                 state.leaves_ledger |= leaves_ledger;
                 state.updated_ms = now_ms;
                 state.remember(asked, Operation::DeleteOnce);
-                book.mark(at, Part::Ledger);
+                book.mark_unsaved(at, Part::Ledger);
             }
             Ok(())
         })

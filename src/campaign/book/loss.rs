@@ -110,7 +110,7 @@ impl Book {
                 state.skipped_from.push(state.next_allowance);
             }
             state.next_allowance = state.next_allowance.saturating_add(SKIPPED);
-            self.mark(at, Part::Ledger);
+            self.mark_unsaved(at, Part::Ledger);
             // Pack the changed campaign again. Unpacked, all campaigns would take several times as much memory.
             self.pack();
         }

@@ -231,7 +231,7 @@ impl Book {
         spec.set_flight(old.start_ms, now_ms.min(old.end_ms));
         if spec != *old && check_safe(&spec).is_ok() {
             self.change_indexed(at, |state| state.spec = Arc::new(spec));
-            self.mark(at, Part::Settings);
+            self.mark_unsaved(at, Part::Settings);
             let (key, incarnation) = self.state(at).id();
             self.effects.events.push(Effect::Changed { key, incarnation });
         }

@@ -58,8 +58,8 @@ impl DirtyCampaign {
 }
 
 impl Book {
-    /// Marks a record of a campaign as changed.
-    pub(super) fn mark(&mut self, at: u32, part: Part) {
+    /// Marks a record of a campaign as changed, so that it is written to disk with the next batch.
+    pub(super) fn mark_unsaved(&mut self, at: u32, part: Part) {
         let dirty = self.dirty(at);
         match part {
             Part::Settings => dirty.settings = true,

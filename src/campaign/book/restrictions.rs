@@ -129,7 +129,7 @@ impl Book {
         self.unlist_restrictions(&before);
         self.barred.extend(entries(before.key, &restrictions));
         self.state_mut(at).restrictions = Arc::from(restrictions);
-        self.mark(at, Part::Ledger);
+        self.mark_unsaved(at, Part::Ledger);
         true
     }
 

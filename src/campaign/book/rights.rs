@@ -32,7 +32,7 @@ impl Book {
         };
         if is_locked != state.pause_locked {
             self.state_mut(at).pause_locked = is_locked;
-            self.mark(at, Part::Ledger);
+            self.mark_unsaved(at, Part::Ledger);
         }
     }
 

@@ -103,7 +103,7 @@ impl Book {
         let state = self.state_mut(at);
         state.recalled_below = state.next_allowance;
         state.recall_ms = now_ms;
-        self.mark(at, Part::Ledger);
+        self.mark_unsaved(at, Part::Ledger);
         self.effects.events.push(Effect::Changed { key: recall.campaign, incarnation: recall.incarnation });
         Reply::default()
     }
@@ -259,7 +259,7 @@ impl Book {
             return;
         }
         self.state_mut(at).control = Some(Arc::new(control.clone()));
-        self.mark(at, Part::Control);
+        self.mark_unsaved(at, Part::Control);
     }
 
     /// Raises an opt-in part's count of displaced tracks to this total. The rise counts for the current hour and day.
@@ -270,7 +270,7 @@ impl Book {
             return;
         }
         self.state_mut(at).counters.displaced += added;
-        self.mark(at, Part::Ledger);
+        self.mark_unsaved(at, Part::Ledger);
         let entry = Entry {
             hour: (now_ms / HOUR_MS) as u32,
             day: Day::in_utc(now_ms).number,

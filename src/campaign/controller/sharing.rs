@@ -243,14 +243,16 @@ impl Sharing {
 /// number of allowances and the sum of their tokens are limited. These limits are lower than the book's, so that the leader
 /// can always get its own allowance.
 fn has_room_for_allowance(campaign: &CampaignState, planned: &[Grant], holders: usize) -> bool {
-    let open_of_all_max = OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER;
-    let open_max = (OPEN_PER_HOLDER * holders).clamp(OPEN_MIN, open_of_all_max);
-    if campaign.open_since_loss() + planned.len() >= open_max || campaign.open.len() + planned.len() >= open_of_all_max
-    {
-        return false;
-    }
+    let open_max = OPEN_ALLOWANCES_OF_MANY_MAX - OPEN_FOR_LEADER;
+    let is_below_total_limit = campaign.open.len() + planned.len() < open_max;
+
+    // Allowances from before a restore stay open without being used, so they do not count against the holders' limit.
+    let holders_max = (OPEN_PER_HOLDER * holders).clamp(OPEN_MIN, open_max);
+    let is_below_holders_limit = campaign.open_since_loss() + planned.len() < holders_max;
+
+    let tokens_max = OPEN_MIN as u64 * u64::from(ALLOWANCE_TOKENS_MAX);
     let planned_tokens: u64 = planned.iter().map(|grant| u64::from(grant.n.min(ALLOWANCE_TOKENS_MAX))).sum();
-    campaign.open_tokens() + planned_tokens < OPEN_MIN as u64 * u64::from(ALLOWANCE_TOKENS_MAX)
+    is_below_total_limit && is_below_holders_limit && campaign.open_tokens() + planned_tokens < tokens_max
 }
 
 impl Other {

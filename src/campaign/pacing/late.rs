@@ -101,9 +101,12 @@ struct Observed {
     unreported: f64,
 }
 
-/// Computes, for each age within the late window, the chance that a token which is still silent will bill. It uses the
-/// shard's observations for the ages that enough tokens have passed, and assumptions for the older ages. `punctual` is the
-/// weight of the plays that were reported in time.
+/// Computes the chance that a token which is still silent will bill, for each age within the late window. Ages are counted in
+/// periods of six hours.
+///
+/// The result has two series. `learned` uses only the ages that enough of the shard's tokens have passed. `assumed` also expects
+/// reports at the older ages, about which the shard knows nothing yet. `punctual` counts the plays that were reported in time,
+/// in the same unit as `silences`, which is thousandths of a play.
 fn chances(silences: &Silences, punctual: f64, spec: &Spec, window_ms: u64) -> Chances {
     let ages = ((spec.hold_ms + window_ms).div_ceil(PERIOD_MS) as usize + 1).min(PERIODS);
     let all_silent: f64 = silences.silent.iter().map(|count| *count as f64).sum();

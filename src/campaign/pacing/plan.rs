@@ -43,13 +43,14 @@ const BATCH_DOUBT: f64 = 0.3;
 /// A campaign is throttled when it is ahead by this share of its budget.
 const LEAD: f64 = 0.04;
 
-/// After a surge, the billed plays lead the plan that people see by at most this share of the budget, or by this many
-/// plays. Chance adds about half a point.
+/// After a surge of traffic, the spend may lead the displayed plan by this share of the budget. It is half a percentage point
+/// below the promised lead, because the placements that are still open may bill more often than expected.
 const SURGE_LEAD: f64 = LEAD_MAX - 0.005;
+/// A small budget may lead by this many plays, even if they cost more than `SURGE_LEAD`.
 const SURGE_LEAD_PLAYS: f64 = 2.0;
-/// That limit assumes that the open placements bill this many standard deviations more often than expected.
+/// The limit on the lead assumes that the open placements bill this many standard deviations more often than expected.
 const SURGE_DEVIATIONS: f64 = 2.0;
-/// It also applies while the learned billable share is below this part of its recent peak.
+/// The limit on the lead also applies while the learned billable share is below this part of its recent peak.
 const SURGE_DIP: f64 = 0.5;
 
 /// Each node uses the throttle's credit by itself. A follower uses it twice before the leader's answer reflects its wins.
@@ -237,15 +238,17 @@ impl Plan<'_> {
     /// until the horizon, and each token counts with the money that it is expected to bill.
     pub(super) fn tokens_within(&self, life_ms: u64) -> u64 {
         let now_ms = self.reached_ms(self.pacer.last.now_ms);
-        // Convert the life to the plan's time, in which one batch lasts a whole period.
+        // If requests come in batches, each batch spends the money of the whole period until the next one. An allowance that
+        // lasts for half of a batch therefore needs the tokens of half of that period.
         let life_ms = match self.pacer.traffic.batches() {
             Some(batches) => life_ms.max(((life_ms as f64 / batches.batch_ms).min(1.0) * batches.period_ms) as u64),
             None => life_ms,
         };
         let shape = self.pacer.traffic.shape();
-        let rest = shape.mass(now_ms, self.horizon_ms(now_ms));
-        let life = shape.mass(now_ms, now_ms.saturating_add(life_ms).min(self.settings.end_ms));
-        let part = if rest > 0.0 { (life / rest).min(1.0) } else { 1.0 };
+        let traffic_until_horizon = shape.mass(now_ms, self.horizon_ms(now_ms));
+        let traffic_within_life = shape.mass(now_ms, now_ms.saturating_add(life_ms).min(self.settings.end_ms));
+        let part =
+            if traffic_until_horizon > 0.0 { (traffic_within_life / traffic_until_horizon).min(1.0) } else { 1.0 };
         (self.left_micros() * part / self.token_micros()).ceil() as u64
     }
 

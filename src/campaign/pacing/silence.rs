@@ -370,8 +370,10 @@ impl Reading<'_> {
         ((gap.tokens as f64 * known.share - self.plays(gap.billed)) / gap.silent as f64).clamp(0.0, 1.0)
     }
 
-    /// The late plays that these tokens will have, judging by the delays that the shard has seen. The result is 0 in a lasting
-    /// gap that was partly reported, because the usual delays do not explain such a gap.
+    /// How many of these tokens will be reported late as plays, judging by the delays that the shard has seen.
+    ///
+    /// The result is 0 if only some of the reports have arrived for 30 hours or more. Delayed reports would be missing as a
+    /// whole, so it is more likely that listeners now play fewer placements.
     fn learned_plays(&self, tokens: &ClosedTokens) -> f64 {
         let gap = self.watermark.gap_at(tokens.issued_ms);
         if gap.is_some_and(|gap| gap.is_lasting() && self.watermark.is_partial(gap)) {

@@ -114,10 +114,11 @@ pub(super) fn boosted(relevances: &[f64], bid: &Bid) -> f64 {
     relevances[bid.candidate as usize] * (1.0 + bid.score)
 }
 
-/// The contenders among these bids, the highest value first.
+/// Picks the highest bid of each candidate, and sorts these bids by boosted value, highest first. The bids for one candidate
+/// must be adjacent.
 fn contenders(relevances: &[f64], bids: &[Bid]) -> Vec<Contender> {
     let mut contenders = Vec::with_capacity(bids.len().min(relevances.len()));
-    // A track can have thousands of campaigns, so only the highest of its adjacent bids is sorted.
+    // A track can have thousands of campaigns, so its best bid is picked before the sort.
     for rivals in bids.chunk_by(|one, other| one.candidate == other.candidate) {
         let mut best = &rivals[0];
         for rival in &rivals[1..] {

@@ -42,7 +42,7 @@ pub(super) enum Mark {
     Released,
     Finished,
     Note(Note),
-    /// The new fate of a token whose money is no longer reserved.
+    /// Whether the token is now billed, void or reversed. This is stored for a token whose money is no longer reserved.
     Fate(Fate),
 }
 

@@ -202,7 +202,8 @@ fn punctual(token: &Token, marks: Marks, outcome: &Outcome, action: Action, rule
 /// Adds to `change` what a token's new note counts for: the lift, the campaign's counters and the plays of the track.
 #[inline]
 fn count_note(change: &mut Change, token: &Token, marks: Marks, outcome: &Outcome, note: Note, rules: &Rules<'_>) {
-    // Count a measured stream for lift, except with `measures_late`, where `Book::count_stream` has already counted it.
+    // A stream of a listener in a lift measurement counts for lift. If the token also measures late plays,
+    // `Book::count_stream` has counted the stream already.
     if note == Note::Stream && outcome.measured && !outcome.measures_late {
         change.lift_stream = Some(if outcome.hold_out { Count::HeldOutStreams } else { Count::Streams });
     }

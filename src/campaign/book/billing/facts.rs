@@ -4,7 +4,8 @@ use andante_machine::mutant;
 
 use crate::proto::{Kind, Outcome};
 
-/// One thing that a caller says about a token. An ordinary outcome states only its kind.
+/// One statement that an outcome makes about a token. Most outcomes make one, which is their kind. The last report of a play makes
+/// several, such as `Started`, `Stream` and `Over`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fact {
     Impression,

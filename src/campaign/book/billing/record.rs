@@ -135,14 +135,14 @@ impl Book {
             }
             (Place::Tail(found), Some(Mark::Fate(fate))) if fate != Fate::Billed || !mutant!(LateBillForgotten) => {
                 found.set_fate(sequence, fate, &mut self.archive);
-                self.mark(at, Part::Ledger);
+                self.mark_unsaved(at, Part::Ledger);
             }
             (Place::Tail(found), Some(Mark::Note(note))) => {
                 found.note(note, sequence, &mut self.archive);
-                self.mark(at, Part::Ledger);
+                self.mark_unsaved(at, Part::Ledger);
             }
             // The token stays as it is, but the campaign's counters have changed.
-            _ => self.mark(at, Part::Ledger),
+            _ => self.mark_unsaved(at, Part::Ledger),
         }
     }
 

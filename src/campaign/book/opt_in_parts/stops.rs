@@ -55,7 +55,7 @@ impl Book {
             state.keep_plan();
             state.changed(Asked::from(""), Operation::Update, now_ms);
         });
-        self.mark(at, Part::Ledger);
+        self.mark_unsaved(at, Part::Ledger);
         self.record_opt_in(at, None, now_ms);
         let (key, incarnation) = self.state(at).id();
         self.effects.events.push(Effect::Changed { key, incarnation });

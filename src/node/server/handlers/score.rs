@@ -128,7 +128,7 @@ async fn build_slate(api: &Api, request: Request<SlateCall>) -> Result<Response<
     api.answer(Method::BuildSlate, request.metadata(), &call.fields.request_id, |deadline| async move {
         // Admission comes first, because under overload even validation costs too much.
         let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        validate_scores::build_slate(call).map_err(|violations| invalid(api, &call.fields, violations))?;
+        validate_scores::build_slate(call).map_err(|violations| refuse_invalid(api, &call.fields, violations))?;
         check_can_score(api)?;
         let reply = api.node.router().build_slate(call, Some(permit), deadline).await;
         show_to_observer(api, call, &reply);
@@ -144,7 +144,8 @@ async fn get_scores(api: &Api, request: Request<ScoresCall>) -> Result<Response<
         let _permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
         // Record an invalid request although valid ones are not counted here. A ranker sends no `FinishSlate` after a
         // refused `GetScores`, so the cluster's status would never show the mistake.
-        validate_scores::build_slate(&call.slate).map_err(|violations| invalid(api, &call.slate.fields, violations))?;
+        validate_scores::build_slate(&call.slate)
+            .map_err(|violations| refuse_invalid(api, &call.slate.fields, violations))?;
         check_feature_level(api)?;
         check_can_score(api)?;
         Ok(api.node.router().get_scores(call, deadline).await)
@@ -157,7 +158,8 @@ async fn finish_slate(api: &Api, request: Request<FinishCall>) -> Result<Respons
     let call = request.get_ref();
     api.answer(Method::FinishSlate, request.metadata(), &call.slate.fields.request_id, |deadline| async move {
         let permit = api.node.workload().admit_counted(Pool::Scores, 1)?;
-        validate_scores::finish_slate(call).map_err(|violations| invalid(api, &call.slate.fields, violations))?;
+        validate_scores::finish_slate(call)
+            .map_err(|violations| refuse_invalid(api, &call.slate.fields, violations))?;
         check_feature_level(api)?;
         check_can_score(api)?;
         let reply = api.node.router().finish_slate(call, Some(permit), deadline).await;
@@ -191,7 +193,7 @@ fn show_to_observer(api: &Api, call: &SlateCall, reply: &v1::BuildSlateResponse)
 
 /// Returns the error for an invalid request. It also reports the first violation to the node's observer, if there is one,
 /// and counts it in the funnel, so that the cluster's status can say why requests are refused.
-fn invalid(api: &Api, request: &v1::BuildSlateRequest, violations: Vec<FieldViolation>) -> ApiError {
+fn refuse_invalid(api: &Api, request: &v1::BuildSlateRequest, violations: Vec<FieldViolation>) -> ApiError {
     let v1::BuildSlateRequest { surface, market, .. } = request;
     if let Some(FieldViolation { field, description, .. }) = violations.first() {
         let reason = || {
