@@ -368,17 +368,17 @@ impl Children {
         self.children.values_mut().filter(|child| !child.retiring).for_each(Child::retire);
     }
 
-    /// Ends all actors and forgets all failures, because another node leads. With `stay`, the cells keep their
-    /// allowances as followers. Returns the shrinks for the unissued tokens of the other cells.
-    pub(super) fn depose(&mut self, stay: bool) -> Vec<proto::Shrink> {
+    /// Ends all actors and forgets all failures, because another node leads. With `keeps_allowances`, a cell keeps its allowance
+    /// as a follower, unless its actor was already retiring. Returns the shrinks of the allowances that end.
+    pub(super) fn depose(&mut self, keeps_allowances: bool) -> Vec<proto::Shrink> {
         let shard = self.args.shard.clone();
-        if stay {
+        if keeps_allowances {
             self.interim_holders.outlive(|| shard.next_epoch());
         }
         let mut given_up = self.interim_holders.give_up();
         for (key, child) in &mut self.children {
             if let Some(cell) = shard.cell(*key) {
-                if stay && !child.retiring {
+                if keeps_allowances && !child.retiring {
                     cell.tokens().outlive_actor(shard.next_epoch());
                 }
                 // This does nothing to a cell that has just got a new epoch.
@@ -404,7 +404,8 @@ impl Children {
         given_up
     }
 
-    /// Notifies actors that the entry with their grants was applied or failed.
+    /// Tells actors that the entry with their grants was applied or has failed. Each one that is neither busy nor retiring is
+    /// parked once it has handled that message.
     pub(super) fn entry_done(&mut self, keys: &[u64]) {
         for key in keys {
             self.send(*key, CampaignMessage::EntryDone);

@@ -189,8 +189,8 @@ impl TickProposer {
         self.in_flight.take().unwrap_or_default()
     }
 
-    /// Drops the pending shrinks, because the node is stopping and no leader took them in time. Closings free the
-    /// money later.
+    /// Drops the pending shrinks and checkpoints, and all later ones, because the node is stopping and no leader took them in
+    /// time. The money of the shrinks becomes free when their allowances close.
     pub(super) fn give_up(&mut self) {
         self.given_up = true;
         self.shrinks.clear();

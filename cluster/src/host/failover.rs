@@ -1,4 +1,5 @@
-//! Elects a new leader as soon as the connection to the old one breaks, without waiting for the election timeout.
+//! Starts an election early when the connection to a leader breaks. It waits for the leader's lease to end, but not for the
+//! random election timeout after it.
 
 use std::{
     sync::{Arc, Weak},

@@ -46,13 +46,13 @@ impl Auction {
     /// The second auction has no cutoff, so only this one tells the cells which boosts their candidates need. Each winner
     /// here counts as an expected placement, and pacing learns the ratio of real placements to expected ones.
     #[must_use]
-    pub fn expect<'c, C: AsRef<Cell> + 'c>(
+    pub fn conclude_as_expected<'c, C: AsRef<Cell> + 'c>(
         mut self,
         request: &AuctionRequest<'_>,
         cells: impl Fn(u32) -> &'c [C],
     ) -> Self {
         let awarded = self.contest(request, &cells);
-        let expected = self.count(request, &cells, &awarded).cost;
+        let expected = self.count_results(request, &cells, &awarded).cost;
         for winner in &awarded.contest.winners {
             cells(winner.candidate)[winner.entry as usize].as_ref().traffic().expect_placement();
         }
@@ -70,25 +70,27 @@ impl Auction {
     ) -> Concluded {
         let contest = &awarded.contest;
         let query = &self.for_cells(request.query);
-        let Concluded { cost, losers } = self.count(&AuctionRequest { query, ..*request }, &cells, awarded);
+        let Concluded { cost, losers } = self.count_results(&AuctionRequest { query, ..*request }, &cells, awarded);
         if !request.query.is_dry_run {
+            // Tell the opt-ins which of their tracks paid winners have displaced.
             for position in contest.displaced_by_paid() {
                 for cell in cells(position) {
                     cell.as_ref().count_displaced(request.query, request.tracks[position as usize]);
                 }
             }
         }
-        // For a proposal, keep the figures about the bids from the first auction. The losses always come from this contest.
-        let mut cost = self.expected.unwrap_or(cost);
-        cost.cost = contest.cost(request.relevances, played);
-        cost.opt_ins.cost = contest.opt_in_cost(request.relevances, played);
-        cost.displacement = contest.displacement(played);
-        Concluded { cost, losers }
+        // For a proposal, keep the summary of the first auction's bids. The listener cost and the displacement always come from
+        // this contest.
+        let mut summary = self.expected.unwrap_or(cost);
+        summary.cost = contest.cost(request.relevances, played);
+        summary.opt_ins.cost = contest.opt_in_cost(request.relevances, played);
+        summary.displacement = contest.displacement(played);
+        Concluded { cost: summary, losers }
     }
 
     /// Lets each of this node's cells count the result of its bids in a contest, and charges protection credit. Returns the
     /// losers and a summary of the bids. The caller must still fill in the listener cost.
-    fn count<'c, C: AsRef<Cell> + 'c>(
+    fn count_results<'c, C: AsRef<Cell> + 'c>(
         &mut self,
         request: &AuctionRequest<'_>,
         cells: impl Fn(u32) -> &'c [C],
@@ -107,13 +109,15 @@ impl Auction {
         let mut opt_ins = OptInSlate::default();
         for &CellBid { candidate, entry, ref bid } in &self.cell_bids {
             let cell = cells(candidate)[entry as usize].as_ref();
+            // A paid bid is no opportunity if its owner's opt-in has won the candidate, or if it would only displace a track of
+            // its own campaign.
             let reason = if bid.is_opt_in() {
                 let lacks_room = contest.winners.len() >= request.room && bid.can_win();
                 cell.conclude_opt_in(query, bid, Standing::of_opt_in(contest, candidate), lacks_room, &mut opt_ins)
             } else if is_moved_by_opt_in(contest, cells(candidate), candidate, cell) {
-                cell.pass_to_opt_in(query)
+                cell.count_lost_to_own_opt_in(query)
             } else if withdrawn.contains(&cell.key) && bid.can_win() {
-                cell.pass_for_own_track(query)
+                cell.count_lost_to_own_track(query)
             } else {
                 cell.conclude(query, bid, Standing::of(contest, candidate))
             };

@@ -239,13 +239,13 @@ impl Cell {
     }
 
     /// Counts a candidate that its owner's opt-in has moved into the slate. That is no opportunity for a paid campaign.
-    pub fn pass_to_opt_in(&self, query: &ScoreQuery) -> DecisionReason {
+    pub fn count_lost_to_own_opt_in(&self, query: &ScoreQuery) -> DecisionReason {
         self.refuse(query, Refusal::loss(LostReason::Organic, DecisionReason::OwnOptIn))
     }
 
     /// Counts a candidate that would only displace a track of the same campaign, which the listener hears anyway. No
     /// boost changes that, so it is no opportunity.
-    pub fn pass_for_own_track(&self, query: &ScoreQuery) -> DecisionReason {
+    pub fn count_lost_to_own_track(&self, query: &ScoreQuery) -> DecisionReason {
         self.refuse(query, Refusal::loss(LostReason::Organic, DecisionReason::NoSlot))
     }
 

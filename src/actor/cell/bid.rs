@@ -10,7 +10,7 @@ use andante_campaign::{
 
 use super::{Candidate, Cell, ScoreQuery, View};
 
-/// The draw that leaves a value as it is.
+/// The random number for which `scattered` returns its value unchanged.
 const NEUTRAL_DRAW: f64 = 0.5;
 
 /// What all bids of a request have in common.
@@ -80,7 +80,8 @@ impl View {
         let weights = &self.weights;
         let is_opt_in = self.settings.goal == GoalKind::OptIn;
         let wanted_boost = if is_opt_in {
-            // The floor factor raises the boost towards the opt-in's promised placements, but not for a disliked track.
+            // The floor factor raises the boost of an opt-in that has fewer than its minimum number of placements. A disliked
+            // track has no such minimum.
             let floor_factor = if track_quality.is_disliked { 1.0 } else { f64::from(weights.floor_factor) };
             query.opt_ins.terms().map_or(0.0, |terms| terms.ceiling * floor_factor)
         } else {

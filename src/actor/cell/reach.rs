@@ -83,7 +83,8 @@ impl Cell {
     }
 
     /// Counts a sampled candidate `weight` times as a loss. If it reaches the relevance floor, it also counts as that many
-    /// opportunities out of reach, which can make a step due.
+    /// opportunities out of reach, which can make the step of a paid campaign due. Nothing is counted if the campaign does not
+    /// target the request or is quarantined.
     fn count_out_of_reach(&self, query: &ScoreQuery, candidate: Candidate, need: f64, weight: u32) {
         let view = self.view.load();
         let track = candidate.track;
@@ -96,6 +97,7 @@ impl Cell {
         let lost = if admitted.is_held_back { LostReason::HeldBack } else { LostReason::BoostCap };
         self.traffic().lost_many(lost, weight);
         if view.settings.goal == GoalKind::OptIn {
+            // An opt-in has no threshold on value per price, so its value and its price are placeholders.
             self.traffic().opportunity_out_of_reach(weight, 0.0, 1);
             return;
         }

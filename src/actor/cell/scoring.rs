@@ -237,7 +237,7 @@ impl Cell {
         if query.is_dry_run {
             return;
         }
-        // Only the opportunity that reaches the threshold wakes the cell, so that later ones do not repeat that work.
+        // Compare with `==`, so that only the opportunity that reaches the threshold wakes the cell ahead of its timer.
         let counted = self.traffic().opportunity(value, is_closed, price_micros);
         let threshold = self.schedule().step_threshold();
         if counted.all == threshold || counted.within_reach == threshold {

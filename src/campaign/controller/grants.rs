@@ -84,6 +84,8 @@ impl Grantable {
         // Hold back a quarter of a play less than expected. Otherwise a small budget or cap would mostly end one play short.
         let tolerance_micros = campaign.spec.price_micros / 4;
         let held_back_micros = pacer.late_micros().saturating_sub(tolerance_micros);
+        // The book keeps a reserve of its own for late plays, which `campaign.free_micros` leaves out. The larger of the two
+        // reserves applies, and not their sum.
         let budget_micros = campaign.ledger.free_micros().saturating_sub(held_back_micros).min(campaign.free_micros());
         let Some(Today { day, settled_micros, .. }) = today else {
             return Self { budget_micros, day_micros: u64::MAX };

@@ -136,13 +136,13 @@ impl Sharing {
         }
     }
 
-    /// Forgets each holder whose current allowance has closed without being used up. Such a holder is lost, because a
-    /// running one reports the end of its allowance one hold time before the closing. If it were kept, its unissued tokens
-    /// would count as unbilled placements.
+    /// Forgets each holder whose current allowance has closed. A running holder reports the end of its allowance one hold time
+    /// before the closing, so such a holder is lost. If it were kept, its unissued tokens would count as unbilled placements.
+    /// The exception is an allowance whose tokens are all billed or released, because it closes early.
     pub(super) fn forget_lost(&mut self, campaign: &CampaignState) {
         let is_lost = |current: Current| {
-            let is_used_up = campaign.closed.get(&current.number).is_some_and(|closed| closed.outstanding() == 0);
-            !campaign.open.contains_key(&current.number) && !is_used_up
+            let has_closed_early = campaign.closed.get(&current.number).is_some_and(|closed| closed.outstanding() == 0);
+            !campaign.open.contains_key(&current.number) && !has_closed_early
         };
         self.others.retain(|other| !other.current.is_some_and(is_lost));
     }

@@ -14,8 +14,8 @@ use crate::{
 
 /// The chance at an age is known once this many silent tokens have passed that age.
 const KNOWN_TOKENS: f64 = 20.0;
-/// The share of the reported plays that is assumed to bill, unless the owner expects more. An owner cannot lower it,
-/// because that would buy free plays.
+/// The share of the reported plays that is assumed to bill, unless the owner expects more. An owner cannot lower it.
+/// Pacing would then set too little money aside for late plays, and they would go unbilled.
 const ASSUMED_BILLABLE_SHARE: f64 = 0.8;
 /// The share of all placements that is assumed never to be reported.
 const ASSUMED_UNREPORTED_SHARE: f64 = 0.1;

@@ -4,6 +4,9 @@
 //! has on average. Traffic counts as batched while pauses take up much of the latest cycles. An outage or a quiet night
 //! also ends a cycle, but it is short beside the traffic around it.
 //!
+//! A *lull* is a stretch of little traffic that may turn out to be a pause. The *rise* is the traffic after it, which may turn
+//! out to be a new batch.
+//!
 //! During a batch, the plan runs ahead of the clock. Each opportunity moves it on by the mean time between two
 //! opportunities, so a batch of the usual size spends what is due until the next one.
 
@@ -72,7 +75,7 @@ pub struct Batches {
     pub(super) ahead_ms: f64,
     /// The length of the current cycle at the latest opportunity.
     pub(super) current_ms: f64,
-    /// The total length of the remembered cycles.
+    /// The total length of the remembered cycles, from the first batch on.
     pub(super) past_ms: f64,
 }
 
@@ -81,13 +84,13 @@ impl Rhythm {
     /// rises after a pause of at least `pause_min_ms`, and updates how far the plan is ahead of the clock.
     pub(super) fn observe(&mut self, elapsed_ms: f64, count: f64, pause_min_ms: f64, flight_ms: u64) {
         let state = &mut self.0;
+        // The time before the first opportunity belongs to no cycle.
         let elapsed_ms = if state.count > 0.0 { elapsed_ms } else { 0.0 };
         state.length_ms += elapsed_ms;
         state.rise_ms += elapsed_ms;
         state.ahead_ms = (state.ahead_ms - elapsed_ms).max(0.0);
         let rate = state.count / state.length_ms.max(1.0);
-        // A *lull* is a stretch of little traffic that may turn out to be a pause. The *rise* is the traffic after it, which
-        // may turn out to be a new batch. A rise that is no faster than the cycle's mean rate becomes part of the lull.
+        // A rise that is no faster than the cycle's mean rate becomes part of the lull.
         if state.rise_count <= rate * state.rise_ms {
             state.lull_ms += std::mem::take(&mut state.rise_ms);
             state.lull_count += std::mem::take(&mut state.rise_count);
@@ -99,12 +102,15 @@ impl Rhythm {
         }
         state.count += count;
         state.rise_count += count;
-        if state.rise_count >= BEGINNING_MIN.max(BEGINNING_SHARE * (state.count - state.rise_count)) {
+        let may_begin_batch = state.rise_count >= BEGINNING_MIN.max(BEGINNING_SHARE * (state.count - state.rise_count));
+        if may_begin_batch {
             self.end_lull(pause_min_ms);
         }
         // Each opportunity moves the plan ahead by the mean time between two of them, up to the longest cycle.
         self.0.ahead_ms = match self.batches(flight_ms) {
-            Some(of) => (of.ahead_ms + count * of.period_ms / of.opportunities).min(of.longest_ms),
+            Some(batches) => {
+                (batches.ahead_ms + count * batches.period_ms / batches.opportunities).min(batches.longest_ms)
+            }
             None => 0.0,
         };
     }

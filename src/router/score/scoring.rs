@@ -198,20 +198,20 @@ impl<L: AsRef<[Entry]>> Scoring<'_, L> {
         concluded
     }
 
-    /// Replaces the plain auction by an empty one for the proposal `tracks`, after the cells have counted the plain one.
+    /// Lets the cells count the plain auction, and then replaces it by an empty one for the proposal `tracks`.
     ///
     /// A proposed track that may have been boosted enters the slate only with a token. That applies to each track with a
     /// campaign, and to each track for whose hash `may_have_had_score` returns true.
     pub(super) fn turn_to_proposal(&mut self, tracks: &[u32], may_have_had_score: impl Fn(u64) -> bool) {
         let by_relevance = std::mem::take(&mut self.auction);
         let cells = |position: u32| self.entries(position as usize);
-        self.auction = self.with_auction_request(|request| by_relevance.expect(request, cells));
+        self.auction = self.with_auction_request(|request| by_relevance.conclude_as_expected(request, cells));
         self.refusals.clear();
         let tracks = tracks.iter().map(|position| self.candidates.first_mention(*position)).collect();
-        let has_campaign = |position: u32| {
+        let may_be_boosted = |position: u32| {
             self.lists[position as usize].is_some() || may_have_had_score(self.candidates.tracks[position as usize])
         };
-        self.organic.propose(tracks, &self.candidates.relevances, has_campaign);
+        self.organic.propose(tracks, &self.candidates.relevances, may_be_boosted);
     }
 }
 

@@ -75,7 +75,7 @@ impl SlateAuction {
             }
         }
         if let Some(proposal) = proposal {
-            auction = auction.expect(&field.request(query), |candidate| &field.cells[candidate as usize]);
+            auction = auction.conclude_as_expected(&field.request(query), |candidate| &field.cells[candidate as usize]);
             field.organic.propose(proposal, &field.relevances, |candidate| !field.cells[candidate as usize].is_empty());
             field.bid_without_cutoff(&mut auction, query);
         }

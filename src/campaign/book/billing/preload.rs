@@ -71,7 +71,7 @@ impl Book {
         for (recent, outcome) in histories() {
             recent.rows.preload(RowKey::new(Dimension::Market, outcome.market.into()));
         }
-        // In these dimensions, the last row is usually the one that changes.
+        // `OTHER` is the highest id, so this loads each dimension's last row, which is usually the one that changes.
         for dimension in [Dimension::Hour, Dimension::Day, Dimension::Surface, Dimension::Arm] {
             histories().for_each(|(recent, _)| recent.rows.preload(RowKey::new(dimension, OTHER)));
         }

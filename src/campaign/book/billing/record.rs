@@ -85,7 +85,8 @@ impl Book {
         }
         let was_awaited_late = token.has_late_window && token.fate == Fate::Unused && !is_open;
         if was_awaited_late {
-            // Once the token's fate is decided, take its price out of the money that the campaign keeps for late plays.
+            // A budget cut reserves the price of each earlier token that can still bill late. Once this token's fate is decided,
+            // take its price out of those reserves.
             if matches!(change.mark, Some(Mark::Fate(_))) {
                 self.change_cut_reserves(at, outcome.number, -token.price_micros.cast_signed());
             }
