@@ -5,8 +5,8 @@
 //! 3. If the caller takes tokens and a winner gets none, [`Auction::exclude`] prepares another contest.
 //! 4. [`Auction::conclude`] tells each cell how it has fared in the final contest, and measures the slate.
 //!
-//! A ranker's own model gets its scores from [`Auction::without_cutoff`]. For its proposal, [`Auction::conclude_as_expected`] follows the
-//! first step. The four steps then run for the tracks that the proposal adds.
+//! A ranker's own model gets its scores from [`Auction::without_cutoff`]. For its proposal,
+//! [`Auction::conclude_as_expected`] follows the first step. The four steps then run for the tracks that the proposal adds.
 
 mod conclude;
 mod contest;

@@ -158,11 +158,6 @@ impl Cell {
         }
     }
 
-    /// Whether a claim has found no token since the actor's latest step.
-    pub(crate) fn has_waiting_claim(&self) -> bool {
-        self.activity.get().is_some_and(|activity| activity.claims.waits.load(Ordering::Relaxed))
-    }
-
     /// Counts the loss of a claim that has waited until its deadline. For the next `PAUSE_MS`, the cell does not bid in the
     /// hope of a new allowance.
     pub fn claim_timed_out(&self, monotonic_ms: u64) {
@@ -184,7 +179,7 @@ impl Cell {
     }
 
     /// Whether a claim waits for an allowance.
-    pub(super) fn has_waiting_claim(&self) -> bool {
+    pub(crate) fn has_waiting_claim(&self) -> bool {
         self.activity().claims.waits.load(Ordering::Relaxed)
     }
 
