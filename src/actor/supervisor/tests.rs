@@ -163,10 +163,13 @@ impl Stage {
     }
 
     fn take_at(&self, key: u64, now_ms: u64) -> Result<Taken, TakeRefused> {
-        let monotonic_ms = self.clock.monotonic_ms();
-        self.cell(key).take(&ScoreQuery {
+        self.cell(key).take(&self.query_at(now_ms))
+    }
+
+    fn query_at(&self, now_ms: u64) -> ScoreQuery<'static> {
+        ScoreQuery {
             now_ms,
-            monotonic_ms,
+            monotonic_ms: self.clock.monotonic_ms(),
             listener: 1,
             surface: 0,
             market: *b"DE",
@@ -176,7 +179,7 @@ impl Stage {
             skip_margin: 0.3,
             opt_ins: OptInAccess::NoLimit,
             seed: 0,
-        })
+        }
     }
 
     fn open_micros(&self, key: u64) -> u64 {
@@ -559,9 +562,10 @@ async fn a_campaign_whose_claim_waits_wakes_before_a_crowd_that_has_traffic_at_t
     }
     let winner = stage.cell(keys.pop_last().expect("there are some"));
     stage.lead(1).await;
+    stage.until("the node leads", || winner.shard.hosts_actors()).await;
     keys.iter().for_each(|key| stage.cell(*key).schedule().wake());
-    winner.schedule().wake();
-    let _waiting = crate::cell::WaitingClaim::new(winner.clone());
+    let claimed = winner.claim(&stage.query_at(stage.clock.now_ms()), winner.view().settings.revision as u32, || true);
+    assert_eq!(claimed.err(), Some(crate::cell::ClaimRefused::NotYet));
     stage.tick();
     stage.until("it has an actor", || winner.state() == HolderState::Running).await;
     assert!(stage.metrics.actors_alive.get() < 500);
