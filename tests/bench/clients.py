@@ -134,6 +134,8 @@ def main() -> int:
         archive = subprocess.check_output(["git", "archive", options.released, *paths], cwd=ROOT)
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
         settings = {"owner": "label", "end": timedelta(days=7), "budget": "100000000", "price": "0.002"}
+        # The rankers ask for the same listener each time, who would soon get no more placements under a frequency cap.
+        settings["frequency_cap"] = 0
         with Client([address]) as client:
             assert not client.import_campaigns(
                 {track: settings | {"track_ids": [track]} for track in TRACKS[::2]}

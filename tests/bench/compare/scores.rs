@@ -44,7 +44,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) const HOUR_MS: u64 = 3_600_000;
 pub(crate) const SLATE_LENGTH: u32 = 10;
 /// The highest daily frequency cap that the default terms allow.
-const FREQUENCY_CAP: u32 = 3;
+pub(crate) const FREQUENCY_CAP: u32 = 3;
 /// The default limits leave about one placement in a slate. A server that gives fewer than this would look fast.
 pub(crate) const PLACEMENTS_MIN: f64 = 0.8;
 const LABELS: usize = 20;

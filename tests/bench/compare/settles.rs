@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use andante_api::v1::{
     BuildSlateRequest, CampaignSpec, ImportCampaignsRequest, OutcomeEvent, OutcomeKind, OutcomeResult, OutcomeStatus,
-    ReportRequest, campaign_service_client::CampaignServiceClient, outcome_service_client::OutcomeServiceClient,
-    slate_service_client::SlateServiceClient,
+    PromotionHistory, ReportRequest, campaign_service_client::CampaignServiceClient,
+    outcome_service_client::OutcomeServiceClient, slate_service_client::SlateServiceClient,
 };
 use andante_cluster::env::{Clock as _, SystemClock};
 use andante_tools::load::{CancellationToken, closed_loop};
@@ -19,7 +19,7 @@ use super::{
     Args,
     cluster::Cluster,
     figures::{Figure, Row},
-    scores::{DEADLINE, connect, load},
+    scores::{DEADLINE, FREQUENCY_CAP, connect, load},
     turns::{self, TURN},
 };
 
@@ -120,6 +120,9 @@ impl Settled {
             budget_micros: (1 << 53) - 1,
             price_micros: 1,
             hold_ms: 600_000,
+            // These are the defaults. An earlier release gets them only if they are named.
+            frequency_cap: Some(FREQUENCY_CAP),
+            late_window_ms: Some(7 * 24 * HOUR_MS),
             ..CampaignSpec::default()
         };
         let campaigns =
@@ -204,6 +207,7 @@ impl Settled {
                 track_ids: organic.chain(promoted).collect(),
                 relevances: [vec![1.0; SLATE_LENGTH], vec![0.999; CANDIDATES]].concat(),
                 slate_length: SLATE_LENGTH as u32,
+                history: Some(PromotionHistory::default()),
                 ..BuildSlateRequest::default()
             });
             request.set_timeout(DEADLINE);
