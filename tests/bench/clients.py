@@ -31,7 +31,7 @@ RELEASED = "5432b03"
 TRACKS = [f"track-{number:016}" for number in range(500)]
 SLATE_LENGTH = 10
 DEADLINE_S = 30
-# The released clients make the same call, so the ratio may exceed 1 only by the noise of the measurement.
+# A slate should cost a ranker no more than with the released clients, apart from the noise of the measurement.
 TARGETS = {"python": 1.1, "java": 1.1}
 # Java needs about 25,000 calls until its compiler is done, and it counts CPU time in steps of 10 ms.
 WARM_UP_SLATES = {"python": 200, "java": 30_000}
