@@ -19,7 +19,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from allocation import missed, show
@@ -87,8 +87,10 @@ def restore(program: Path, minutes: int) -> None:
             _, address = stack.enter_context(node(program, folder / "old", SHARDS, {}))
             stack.enter_context(archiving(program, address, target))
             seconds = 60 * minutes + START_PATIENCE_S
-            stack.enter_context(running(program, address, *LOAD, f"--campaigns={CAMPAIGNS}", f"--seconds={seconds}"))
-            time.sleep(60 * minutes)
+            options = [f"--campaigns={CAMPAIGNS}", f"--seconds={seconds}"]
+            load = stack.enter_context(running(program, address, *LOAD, *options))
+            with suppress(subprocess.TimeoutExpired):
+                sys.exit(f"the load has ended early with the exit code {load.wait(60 * minutes)}")
             plays = billed_plays(program, address)
             lost_at_s = time.time()
         size = sum(file.stat().st_size for file in target.rglob("*.log"))
@@ -106,8 +108,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=lambda path: Path(path).resolve(), help="the path of the program `andante`")
     parser.add_argument("--rounds", type=int, default=5, help="the rounds of `cost`, or 0 to skip it (default: 5)")
+    # `andante bench` runs for an hour at most, including the time in which it creates the campaigns.
     parser.add_argument(
-        "--minutes", type=int, default=60, help="the traffic of `restore`, or 0 to skip it (default: 60)"
+        "--minutes", type=int, default=55, help="the traffic of `restore`, or 0 to skip it (default: 55)"
     )
     args = parser.parse_args()
     if args.rounds:
