@@ -91,7 +91,8 @@ class Cluster:
         for track in self._tracks:
             money = {"budget": Decimal(10**9), "price": Decimal("0.000001")}
             times = {"end": timedelta(days=1), "hold": timedelta(minutes=10), "late_window": timedelta(hours=1)}
-            self.client.create_campaign(track, owner="label", track_ids=[track], **money, **times)
+            # The frequency cap is the default one. An earlier release gets it only if it is named.
+            self.client.create_campaign(track, owner="label", track_ids=[track], frequency_cap=3, **money, **times)
 
     def _ask(self, node: int, words: str) -> bytes | None:
         command = [self._program, *words.split(), "--json", "--addr", self._ports[node][0]]

@@ -121,12 +121,16 @@ impl Node {
         Ok(Self { cluster, end_ms, rankers, requests })
     }
 
-    /// A label with a token and a connection of its own.
+    /// A label with enough credit, and with a token and a connection of its own.
     pub(crate) async fn label(&self, owner: &str) -> anyhow::Result<Caller> {
         let roles = vec![Role::Campaign.into()];
         let owners = vec![owner.to_owned()];
         let request = CreateTokenRequest { name: owner.into(), roles, owners, ..Default::default() };
         let created = self.rankers[0].call(Method::CreateToken, vec![encode(&request)]).await?;
+        let token_file =
+            format!("--token-file={}", self.cluster.members[0].data_dir.join(OPERATOR_TOKEN_FILE).display());
+        let terms = ["--set=credit-limit=1000000000.00", "--set=max-campaigns=100000"];
+        self.cluster.command(0, &[&["owner", "set-terms", owner, &token_file], &terms[..]].concat());
         let authorization = format!("Bearer {}", CreateTokenResponse::decode(created)?.token).parse()?;
         Ok(Caller { channel: connect(&self.cluster.addresses())?.swap_remove(0), authorization })
     }
