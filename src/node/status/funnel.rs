@@ -29,7 +29,7 @@ use andante_base::{
 };
 use andante_cluster::{NodeId, directory::Directory};
 
-use crate::Condition;
+use crate::{Condition, listener_cost};
 
 /// A step is low if it gets less than this share of what is usual.
 const LOW_SHARE: f64 = 1.0 / 3.0;
@@ -53,12 +53,13 @@ struct Traffic {
     window: StepCounts,
     /// For each step, the cause from the node and the surface that have lost most, with the weight of that loss.
     causes: [(u64, String); STEPS],
-    /// Whether that cause against placements is that the campaigns want none.
-    campaigns_rest: bool,
+    /// Whether that loss of placements is intended, because the campaigns want none or a limit allows no more.
+    is_loss_intended: bool,
 }
 
 impl Traffic {
-    fn add(&mut self, funnel: &SurfaceFunnel) {
+    /// `is_at_limit` says that promotion on the funnel's surface has reached a limit on listener cost or displaced share.
+    fn add(&mut self, funnel: &SurfaceFunnel, is_at_limit: bool) {
         let counts = StepCounts::from_list(&funnel.counts);
         self.window += counts;
         for (step, cause) in funnel.causes.iter().enumerate().take(STEPS).skip(1) {
@@ -66,7 +67,9 @@ impl Traffic {
             if !cause.is_empty() && loss >= self.causes[step].0 {
                 self.causes[step] = (loss, cause.clone());
                 if step == Step::Placements as usize {
-                    self.campaigns_rest = funnel.campaigns_rest;
+                    // A limit only lowers the placements. Its measurement also lasts for a while after they have stopped.
+                    let is_limited = is_at_limit && counts[Step::Placements] > 0;
+                    self.is_loss_intended = funnel.campaigns_rest || is_limited;
                 }
             }
         }
@@ -123,6 +126,7 @@ impl Observed {
             counted_ms += WINDOW_MS.saturating_sub(uncounted_ms);
         }
         observed.counted_share = counted_ms as f64 / (nodes.len().max(1) as u64 * WINDOW_MS) as f64;
+        let costs = listener_cost::of_surfaces(conditions.values());
         for condition in conditions.values() {
             let due = condition.due.unwrap_or_default();
             observed.due.campaigns += due.campaigns;
@@ -130,8 +134,10 @@ impl Observed {
             observed.due.usual += due.usual;
             observed.due.starved += due.starved;
             for funnel in &condition.funnels {
-                observed.surfaces.entry(funnel.surface.clone()).or_default().add(funnel);
-                observed.service.add(funnel);
+                let is_at_limit =
+                    costs.iter().any(|cost| cost.surface == funnel.surface && !cost.binding_limit.is_empty());
+                observed.surfaces.entry(funnel.surface.clone()).or_default().add(funnel, is_at_limit);
+                observed.service.add(funnel, is_at_limit);
             }
         }
         observed

@@ -91,7 +91,7 @@ impl<'a> Judged<'a> {
         };
         let (due, due_everywhere) = match self.step {
             Step::Valid if self.observed.due.campaigns == 0 => (0.0, 0.0),
-            Step::Placements if self.traffic.campaigns_rest => (0.0, 0.0),
+            Step::Placements if self.traffic.is_loss_intended => (0.0, 0.0),
             Step::Candidates | Step::Placements => self.lacking_plays(expected - output),
             Step::Unbilled if !self.could_overbill(counts) => (0.0, 0.0),
             _ => (expected, expected),

@@ -1,5 +1,6 @@
 //! Plays weeks of a service's counts through the history and the finding.
 
+use andante_base::records::SurfaceCost;
 use andante_cluster::directory::MAX_SETTING_BYTES;
 use prost::Message as _;
 
@@ -35,6 +36,8 @@ struct Service {
     restarted: Option<u64>,
     /// Whether the campaigns want no placements, as at their daily caps.
     campaigns_rest: bool,
+    /// The displaced share on the radio, whose limit is a quarter.
+    displaced_share: f64,
 }
 
 impl Service {
@@ -62,7 +65,14 @@ impl Service {
         let due =
             Some(DuePlays { campaigns: (plays > 0.0).into(), planned: plays, usual: plays, starved: self.starved });
         let uncounted_ms = self.restarted.map_or(0, |minute| (minute + 10).saturating_sub(self.minute) * MINUTE_MS);
-        let condition = Condition { funnels, due, uncounted_ms, ..Condition::default() };
+        let listener_costs = vec![SurfaceCost {
+            surface: "radio".into(),
+            unprotected_tracks: 100.0,
+            displaced_share: self.displaced_share,
+            displaced_share_limit: 0.25,
+            ..SurfaceCost::default()
+        }];
+        let condition = Condition { funnels, due, uncounted_ms, listener_costs, ..Condition::default() };
         Observed::new(&Directory::default(), &[(1, condition)].into(), START_MS + self.minute * MINUTE_MS)
     }
 
@@ -150,6 +160,17 @@ fn a_share_that_stays_lower_for_good_becomes_usual_after_a_day() {
 fn campaigns_that_have_reached_their_daily_caps_raise_nothing() {
     let mut service = Service { campaigns_rest: true, ..Service::after(HOUR, |_| radio(STEADY)) };
     assert_eq!(service.play(HOUR, |_| radio([60, 60, 300, 0, 0, 0])).into_iter().flatten().next(), None);
+}
+
+#[test]
+fn a_limit_that_begins_to_bind_raises_nothing_but_hides_no_stop() {
+    let unlimited = Service::after(10, |_| radio(STEADY));
+    let fewer = |_| radio([60, 60, 300, 12, 12, 8]);
+    assert!(unlimited.clone().play(HOUR, fewer)[15..].iter().all(Option::is_some));
+
+    let mut limited = Service { displaced_share: 0.25, ..unlimited };
+    assert_eq!(limited.play(HOUR, fewer).into_iter().flatten().next(), None);
+    assert!(limited.play(HOUR, |_| radio([60, 60, 300, 0, 0, 0]))[15..].iter().all(Option::is_some));
 }
 
 #[test]
