@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, OnceLock, Weak},
 };
 
+use andante_actor::shard::Role;
 use andante_base::{
     metrics::{CallWindow, Metrics},
     records::{
@@ -56,7 +57,7 @@ impl OwnCondition {
         self.topology.get_or_init(|| Arc::downgrade(topology));
     }
 
-    /// Sets all but the CPU time and the recent calls, which are read when somebody asks.
+    /// Sets all but the CPU time, the recent calls and the state of a restore, which are read when somebody asks.
     pub(super) fn set(&self, condition: Condition) {
         *self.sampled.lock() = condition;
     }
@@ -94,11 +95,15 @@ impl OwnCondition {
         if let Some(verdict) = asked.verdict {
             *self.told.lock() = Some((Instant::now(), verdict));
         }
-        let describe =
-            |shard| Some(super::busiest::describe(self.topology.get()?.upgrade()?.shards.get(ShardId(shard))?));
+        let topology = self.topology.get().and_then(Weak::upgrade);
+        let describe = |shard| Some(super::busiest::describe(topology.as_ref()?.shards.get(ShardId(shard))?));
         let busiest = asked.busiest_of_shard.and_then(describe).unwrap_or_default();
         let calls = self.calls.lock().read(&self.metrics.rpc, Instant::now());
-        Condition { cpu_micros: self.cpu_micros(), calls, busiest, ..self.sampled.lock().clone() }
+        // A script checks the status as soon as its restore has ended, so the last sample would be too old.
+        let restoring = topology.is_some_and(|topology| {
+            topology.shards.iter().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring())
+        });
+        Condition { cpu_micros: self.cpu_micros(), calls, busiest, restoring, ..self.sampled.lock().clone() }
     }
 
     /// Tells it to other nodes.

@@ -100,7 +100,7 @@ async fn sample(sampled: Arc<Sampled>) {
             connections_full: (1..=metrics.grpc_connections.get()).contains(&metrics.grpc_connections_allowed.get()),
             records_wait_ms: records_wait.as_millis() as u64,
             refused_copies,
-            restoring: topology.shards.iter().any(|shard| shard.role() == Role::Leading && shard.book().is_restoring()),
+            restoring: false,
             disk_full: host.disk_full(),
             cpu_micros: 0,
             calls: Vec::new(),
