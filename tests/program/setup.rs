@@ -100,3 +100,19 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
     until("the warning", || warns("northlihgt").then_some(()));
     assert!(!warns("northlight"));
 }
+
+#[test]
+fn the_preview_of_the_defaults_names_the_labels_that_would_lose_their_credit() {
+    let node = Guarded::start();
+    node.run("cluster settings --set restrict_labels=false");
+    node.run("owner set-terms limited --set credit-limit=5.00");
+    node.run("owner set-terms trusted --set credit-limit=none");
+    node.run("owner set-terms priced --set min-price=0.02");
+    node.run("access token create all --role campaign --owner bare --owner limited --owner priced --owner trusted");
+    let preview = node.run("cluster setup");
+    assert!(preview.contains("no credit limit yet: bare, priced\n"), "{preview}");
+
+    node.run("owner set-terms --default --set credit-limit=9.00");
+    let preview = node.run("cluster setup");
+    assert!(preview.contains("restrict_labels") && !preview.contains("no credit limit yet"), "{preview}");
+}

@@ -139,6 +139,32 @@ async fn a_label_that_makes_no_call_still_has_terms_and_a_credit_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cluster_without_the_defaults_warns_of_each_label_that_can_book_without_limit() {
+    let served = guarded().await;
+    let operator = Caller::operator(&served);
+    let warnings = async |owner: &str| {
+        let request = v1::CreateTokenRequest {
+            name: "label".into(),
+            roles: vec![Role::Campaign.into()],
+            owners: vec![owner.into()],
+            ..Default::default()
+        };
+        let created: v1::CreateTokenResponse = operator.call(Method::CreateToken, request).await.expect("creates");
+        created.warnings.join("\n")
+    };
+    assert!(warnings("restricted").await.contains("a credit limit of 0"));
+    operator.restrict_labels(false).await;
+    assert!(warnings("bare").await.contains("no terms and no credit limit"));
+    operator.set_terms("priced", OwnerTerms { min_price_micros: Some(20_000), ..Default::default() }).await;
+    assert!(warnings("priced").await.contains("has no credit limit"));
+    for (owner, limit_micros) in [("limited", 5_000_000), ("trusted", -1)] {
+        operator.set_terms(owner, OwnerTerms { credit_limit_micros: Some(limit_micros), ..Default::default() }).await;
+        assert_eq!(warnings(owner).await, "");
+    }
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_label_never_promotes_a_track_that_the_register_gives_to_another_owner() {
     let served = guarded().await;
     let operator = Caller::operator(&served);

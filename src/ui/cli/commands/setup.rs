@@ -1,22 +1,27 @@
 //! `andante cluster setup`.
 
-use std::process::ExitCode;
+use std::{collections::BTreeSet, process::ExitCode};
 
-use andante_api::minor_unit;
+use andante_api::{minor_unit, v1};
 use andante_base::settings::{ClusterSettings, Currency, Value};
 use andante_client::Client;
 use andante_ui_shared::{
     connect::Common,
     failure::{Failure, REFUSED},
+    look::first_of,
     output::Output,
+    terms,
 };
 use serde::Serialize;
 
 use super::cluster_settings::{self, Change};
 
 /// What the defaults do to the labels of an older cluster.
-const CONSEQUENCES: &str = "A label without a credit limit gets one of 0, and cannot promote registered tracks of other \
-    owners. It must give a campaign the late window and a frequency cap before that campaign can book more.";
+const CONSEQUENCES: &str = "Afterwards, no label can promote the registered tracks of other owners, even in a running \
+    campaign. A label must give a campaign the late window and a frequency cap before that campaign can book more. A label \
+    without a credit limit gets one of 0.";
+/// The preview names this many labels.
+const LABELS_NAMED: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -59,6 +64,11 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let values: Vec<String> =
                 missing.iter().map(|(setting, value)| format!("  {}={value}", setting.name)).collect();
             Output::line(&format!("The cluster lacks these defaults:\n{}\n{CONSEQUENCES}", values.join("\n")))?;
+            let labels = labels_without_limit(&client).await?;
+            if !labels.is_empty() {
+                let named = first_of(&labels, LABELS_NAMED);
+                Output::line(&format!("These labels have an access token, but no credit limit yet: {named}"))?;
+            }
         }
         applied = args.yes || output.confirm("Apply them?".to_owned()).await? == Some(true);
     }
@@ -68,6 +78,25 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     let missing_defaults = missing.iter().map(|(setting, _)| setting.name).collect();
     output.result(&Shown { currency, missing_defaults, applied }, describe)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The owners with an access token for which nobody has chosen a credit limit, not even "none".
+async fn labels_without_limit(client: &Client) -> anyhow::Result<Vec<String>> {
+    let has_chosen_limit = |owner: &v1::Owner| {
+        owner.limit_micros.is_some() || owner.own_terms.is_some_and(|terms| terms.credit_limit_micros.is_some())
+    };
+    let listed = terms::all_owners(client, v1::ListOwnersRequest::default()).await?;
+    if listed.defaults.as_ref().is_some_and(has_chosen_limit) {
+        return Ok(Vec::new());
+    }
+    let tokens = client.list_tokens(v1::ListTokensRequest {}).await?.access_tokens;
+    let mut labels: BTreeSet<String> = tokens.into_iter().flat_map(|token| token.owners).collect();
+    for owner in &listed.owners {
+        if has_chosen_limit(owner) {
+            labels.remove(&owner.name);
+        }
+    }
+    Ok(labels.into_iter().collect())
 }
 
 /// The currency that the cluster should have. It stays unnamed if the operator gives none.

@@ -1,6 +1,6 @@
 //! An owner's account: its balance and its journal. A seller also gets the forms that change it.
 
-use andante_api::v1::{AccessToken, Role};
+use andante_api::v1::{AccessToken, AddOwnerRequest, Role};
 use andante_ui_shared::{failure::Failure, terms};
 use askama::Template;
 use axum::{
@@ -138,6 +138,11 @@ pub(super) async fn send(mut visit: Visit, form: Fields) -> Answer {
             if let Call::Pay(payment) = &call {
                 let warning = terms::other_payers(&visit.client, payment).await;
                 review.warnings.extend(warning.as_deref().map(Message::new));
+            }
+            if let Call::CreateToken(request) = &call {
+                let trial = visit.client.add_owner(AddOwnerRequest { dry_run: true, ..request.clone() }).await;
+                // If the trial fails, the real call will show the error.
+                review.warnings.extend(Message::all(&trial.unwrap_or_default().warnings));
             }
             let hidden = Fields(form.0.iter().filter(|(name, _)| name != "step").cloned().collect());
             return Ok(Review { action: PATH, hidden, ..review }.show(&visit, &form, &state.version()));

@@ -77,5 +77,23 @@ pub(super) async fn warnings(management: &Management, owners: &[v1::Owner], can_
         warnings
             .push(format!("the owner {name:?} has a credit limit of 0, so it can book a budget only after a payment"));
     }
+    if can_book && !restricts_labels {
+        warnings.extend(owners.iter().find_map(|owner| unrestricted(management, owner)));
+    }
     warnings
+}
+
+/// What a label may do because its cluster is older than the safe defaults and has not got them yet.
+fn unrestricted(management: &Management, owner: &v1::Owner) -> Option<String> {
+    // An operator who has chosen "none" needs no warning.
+    let own_limit_micros = owner.own_terms.and_then(|terms| terms.credit_limit_micros);
+    let has_chosen_limit =
+        owner.credit_limit_micros.is_some() || own_limit_micros.or(management.default_limit_micros()).is_some();
+    let risk = match (owner.terms.is_some(), has_chosen_limit) {
+        (true, true) => return None,
+        (true, false) => "has no credit limit, so it can book any budget",
+        (false, true) => "has no terms, so it can choose any price",
+        (false, false) => "has no terms and no credit limit, so it can book any budget at any price",
+    };
+    Some(format!("the owner {:?} {risk}. An operator restricts all labels with `andante cluster setup`", owner.name))
 }
