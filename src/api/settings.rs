@@ -76,7 +76,7 @@ pub static SETTINGS: &[Setting] = settings! {
     }
     More {
         3 labels: Labels, Optional, level 1, option "tag", column 18 "labels" | "label",
-            "Labels", "For finding and grouping campaigns, such as genre=folk, lang=sv.";
+            "Tags", "For finding and grouping campaigns, such as genre=folk, lang=sv.";
         11 billable: Billable, Fixed, level 1, option "billable", column 10 "billable",
             "Billed for", "What the owner pays for. It cannot be changed later.";
         17 frequency_window_ms: Duration, Optional, level 1, option "frequency-window",

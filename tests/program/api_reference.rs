@@ -18,7 +18,7 @@ const CONTENTS: &str = "## Contents";
 
 /// The chapters in reading order, each with its `.proto` file.
 const CHAPTERS: [(&str, &str); 16] = [
-    ("Scores and claims", "score"),
+    ("Slates and scores", "score"),
     ("Outcomes", "outcome"),
     ("Campaigns", "campaign"),
     ("Opt-ins", "opt_in"),

@@ -403,7 +403,7 @@ fn options_and_files_mean_what_people_write() {
     let update = |more: &[&str]| node.shown(&[&["campaign", "update", "a"][..], more].concat());
     let (code, text) = update(&["--add-track", "a-3", "--remove-tag", "lang"]);
     assert!(code == 0 && text.contains("changed        tracks: added a-3"), "{text}");
-    assert!(text.contains("changed        labels: removed lang=sv"), "{text}");
+    assert!(text.contains("changed        tags: removed lang=sv"), "{text}");
     let (code, text) = update(&["--track", "a-4"]);
     assert!(code == 0 && text.contains("tracks: removed a-1, a-2, a-3; added a-4"), "{text}");
     assert_eq!(update(&["--remove-market", "SE"]).0, 4, "no market would mean all");

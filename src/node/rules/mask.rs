@@ -213,7 +213,7 @@ mod tests {
         );
         assert_eq!(
             differences(&changes[..4]),
-            "the import removes \"team=a\" from the labels; the import replaces \"a, c\" with \"d\" in the tracks; the \
+            "the import removes \"team=a\" from the tags; the import replaces \"a, c\" with \"d\" in the tracks; the \
              import adds \"NO\" to the markets; the budget is 5.00 now but 6.00 in the import"
         );
         assert!(super::changes(&before, &before).is_empty());

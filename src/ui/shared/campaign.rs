@@ -11,11 +11,15 @@ pub mod postponed;
 pub mod sheet;
 
 use super::json;
-use andante_api::v1::DeliveryCheck;
+use andante_api::v1::{DeliveryCheck, DeliveryCondition};
 
 /// The name of the condition that a check of `campaign explain` is about.
 pub fn condition(check: &DeliveryCheck) -> String {
-    json::name(check.condition()).to_lowercase().replace('_', " ")
+    match check.condition() {
+        // The API's name for this condition is part of users' generated code, so it cannot change.
+        DeliveryCondition::OffersClaimed => "scores followed".to_owned(),
+        other => json::name(other).to_lowercase().replace('_', " "),
+    }
 }
 
 /// What an opt-in's floor factor says about its artist.
