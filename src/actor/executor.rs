@@ -61,7 +61,7 @@ impl Executor {
         let time = step_time(book, campaign, at.now_ms);
         let silence = self.controller.watch_silence(time, book, campaign);
         let plays = self.controller.compare_plays(at.now_ms, campaign, &self.cell.shard.usual_skips());
-        let observation = Observation { silence, plays, ..self.observe(at) };
+        let observation = Observation { silence, plays, ..self.take_observation(at) };
         let decision = self.controller.step(time, campaign, &observation);
         self.cell.set_capped_until(decision.capped_until_ms);
         self.cell.publish_weights(decision.weights);
@@ -102,10 +102,13 @@ impl Executor {
         self.controller.final_checkpoint(now_ms)
     }
 
-    /// Collects what this node's cell has counted since the last step, and what other nodes have reported.
-    fn observe(&self, at: Moment) -> Observation {
+    /// Takes what this node's cell has counted since the last step, and what other nodes have reported. The cell then counts
+    /// from zero.
+    fn take_observation(&self, at: Moment) -> Observation {
         let reports = self.cell.inbox().take_reports();
+        // Ask this before `begin_step`, which resets the count of takes.
         let runs_out = self.cell.schedule().runs_out(at);
+        // The other nodes' opportunities only help to time the next step. `traffic` is that of this cell alone.
         let reported = reports.iter().map(|report| self.cell.schedule().weigh(&report.seen)).sum();
         let traffic = self.cell.schedule().begin_step(at.monotonic_ms, reported);
         let allowance = self.cell.tokens().block().map(|block| OwnAllowance {

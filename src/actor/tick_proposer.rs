@@ -355,7 +355,8 @@ impl TickProposer {
 
     /// Proposes a closing if one is due and this node may propose it.
     pub(super) fn maybe_close(&mut self, supervisor: &ActorRef<ShardMessage>, now_ms: u64) {
-        // Postpone purges by the part of the node's time that is not verified, so that a wrong clock deletes no data.
+        // A closing also deletes the campaigns that ended `purge_after_ms` ago. If the clock has jumped ahead and nobody has
+        // confirmed the jump, wait that much longer, so that a wrong clock deletes no data.
         let purge_after_ms = self.settings.purge_after_ms.saturating_add(self.clock.unverified_ms());
         // Take the flag before reading the settings. A change of the settings sets it afterwards, so none is missed.
         let is_due_outdated = self.shard.take_due_dirty();

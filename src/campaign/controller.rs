@@ -368,18 +368,20 @@ impl Controller {
         if is_kept_for_late_plays { AWAITS_LATE_PLAYS } else { 0 }
     }
 
-    /// Adds up the traffic of all nodes, and updates each node's share of it.
+    /// Adds up the traffic of all nodes, and updates each node's share of it and the counts for the next checkpoint.
     fn learn_traffic(&mut self, time: StepTime, campaign: &CampaignState, seen: &Observation) -> StepInput {
         let now_ms = time.now_ms;
         let mut traffic = self.sharing.learn(seen.traffic, &seen.reports);
         self.sharing.forget_lost(campaign);
         self.unsaved += candidates_to_save(&traffic);
+        // Checkpoints carry a running total, which must not fall below the one in the book.
         self.displaced = self.displaced.saturating_add(traffic.displaced).max(campaign.counters.displaced);
         if traffic.opportunities > 0 {
             self.last_traffic_ms = now_ms;
         }
         if Grantable::new(&self.pacer, campaign, time.today).micros() < campaign.spec.price_micros {
-            // Attribute the losses for lack of a token to the lack of money. A cell cannot tell the two causes apart.
+            // Attribute the losses for lack of a token to the lack of money. A cell cannot tell the two causes apart, so it
+            // never counts `NothingFree` itself.
             traffic.lost[LostReason::NothingFree] = std::mem::take(&mut traffic.lost[LostReason::NoAllowance]);
         }
         traffic

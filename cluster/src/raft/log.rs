@@ -367,8 +367,8 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         }
         let kept = last_log_id.map(|id| id.index);
         let generation = self.0.gate.lower(kept);
-        // openraft may install a snapshot next, which goes to another file. If a crash kept that snapshot and the old tail
-        // of the log, the node could not start.
+        // Wait until the truncation is durable, because openraft may next install a snapshot, which goes to another file. If a
+        // crash left both that snapshot and the old tail of the log, the node could not start.
         let (tx, rx) = oneshot::channel();
         self.0.store.truncate_after(self.0.group, kept, Box::new(move |result| drop(tx.send(result))));
         let result =

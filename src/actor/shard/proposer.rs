@@ -65,7 +65,8 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the batching task. Its owner must abort it before it drops the last handle.
+    /// Starts the batching task. Abort that task before you drop the last clone of the `Proposer`. The task would otherwise
+    /// return, and the end of a vital task stops the node.
     pub fn start(
         host: Arc<Host>,
         shard: Arc<Shard>,

@@ -233,7 +233,7 @@ impl Book {
             }
             if let Some(cut_reserves) = cut_reserves {
                 state.cut_reserves = cut_reserves;
-                state.fix_terms(now_ms);
+                state.record_missing_terms(now_ms);
                 if changes_zone {
                     state.keep_day(now_ms);
                 }

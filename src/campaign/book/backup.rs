@@ -256,11 +256,17 @@ impl Book {
 
     /// Captures the book's present campaigns and histories, from which the entries for a restore are built.
     pub fn back_up(&self) -> ShardBackup {
-        let histories = self.removed.within(Bound::Unbounded, None).map(|(_, id)| (id, None));
-        let final_ledgers = self.final_ledgers.iter().map(|kept| ((kept.key, kept.incarnation), Some(kept.clone())));
+        // List every removed campaign that has a history in the archive, and then add the final ledgers that are still kept.
+        let mut removed = BTreeMap::new();
+        for (_, id) in self.removed.within(Bound::Unbounded, None) {
+            removed.insert(id, None);
+        }
+        for kept in self.final_ledgers.iter() {
+            removed.insert((kept.key, kept.incarnation), Some(kept.clone()));
+        }
         ShardBackup {
             campaigns: self.slots.iter().flatten().map(|slot| slot.stored()).collect(),
-            removed: histories.chain(final_ledgers).collect(),
+            removed,
             archive: Arc::new(self.archive.clone()),
             register: self.register_pages_from("").collect(),
             next_incarnation: self.next_incarnation,

@@ -63,7 +63,7 @@ impl Book {
             if book.state(at).state != State::Deleting {
                 book.change_indexed(at, |state| {
                     if *keeps_terms && accepted_loss_micros.is_none() && !state.spec.counts_plays {
-                        state.fix_terms(now_ms);
+                        state.record_missing_terms(now_ms);
                         state.awaits_late_plays =
                             state.late_until_ms() > shard_time_ms.saturating_sub(WINDOW_MARGIN_MS);
                     }

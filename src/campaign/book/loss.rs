@@ -22,7 +22,8 @@ use crate::{
 /// How many allowance numbers and incarnations are skipped. A campaign gets at most about ten allowances a minute, so
 /// this lasts for two months.
 const SKIPPED: u32 = 1 << 20;
-/// How many skipped ranges a campaign remembers. The plays of an older range count as forgotten instead of lost.
+/// How many ranges of skipped allowance numbers a campaign remembers. A play from such a range gets the status `Lost`, and a
+/// play from an older range gets `ClosedUnknown`. Neither bills.
 pub(super) const SKIPS_REMEMBERED: usize = 8;
 /// How long operators have to give their services new credentials and to report the plays again. After that, a play needs
 /// its late window and free money.

@@ -58,11 +58,13 @@ fn capped_day(state: &CampaignState, grant: &Grant, now_ms: u64) -> Result<Optio
     let has_cap = state.spec.daily_cap_micros > 0;
     let day = match grant.day {
         Some(day) if day.is_valid() => day,
+        // Only the check below needs this day.
         None if !has_cap => Day::in_utc(now_ms),
         _ => return Err(GrantStatus::Invalid),
     };
     // A change of the time zone must not take the campaign back to a day that it has already left.
-    if state.day_for(day.number) != day.number {
+    let has_left_day = state.day_for(day.number) > day.number;
+    if has_left_day {
         return Err(GrantStatus::Invalid);
     }
     Ok(if has_cap { Some(day) } else { None })
@@ -164,7 +166,8 @@ impl Book {
         Ok(Approved { holder, tokens, issue_until_ms })
     }
 
-    /// Reserves the money of an approved grant, and creates its allowance with the campaign's present terms.
+    /// Reserves the money of an approved grant, and creates its allowance with the campaign's present terms. It also renews
+    /// the campaign's reserve for late plays.
     fn open_allowance(
         &mut self,
         at: u32,
@@ -179,7 +182,9 @@ impl Book {
         let min_stream_ms = if tick.freezes_terms { Some(min_stream_ms) } else { None };
         let terms = Terms { price_micros, hold_ms, late_window_ms, min_stream_ms, caps_claims: tick.caps_claims };
         let times = Times { granted_ms: now_ms, issue_until_ms: approved.issue_until_ms, day: grant.day };
-        let late_reserve = self.late_reserve(&state.spec, if tick.keeps_terms { state.created_ms } else { 0 });
+        // A campaign spends nothing before its creation, even if its flight starts earlier. Older commands ignore that.
+        let spends_from_ms = if tick.keeps_terms { state.created_ms } else { 0 };
+        let late_reserve = self.late_reserve(&state.spec, spends_from_ms);
 
         let n = self.change_ledger(at, |ledger| ledger.grant(approved.tokens, price_micros));
         let allowance = Allowance::new(grant.number, n, terms, approved.holder, times);
@@ -188,7 +193,7 @@ impl Book {
         if tick.keeps_terms || !self.state(at).token_terms.is_empty() {
             let first_in_tail = tails::first_number(self.state(at).id(), &self.archive);
             self.change_indexed(at, |state| {
-                state.fix_terms(now_ms);
+                state.record_missing_terms(now_ms);
                 state.record_terms(&allowance, first_in_tail);
             });
         }

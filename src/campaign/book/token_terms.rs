@@ -59,7 +59,7 @@ impl CampaignState {
     }
 
     /// Records the terms of allowances that have none. The caller must call it before the settings change.
-    pub(super) fn fix_terms(&mut self, now_ms: u64) {
+    pub(super) fn record_missing_terms(&mut self, now_ms: u64) {
         self.token_terms.extend(self.assumed_terms(now_ms));
     }
 

@@ -64,8 +64,9 @@ pub(crate) async fn reject_former_leaders(
     log.save_vote(&Vote { leader_id, committed: false }).await
 }
 
-/// Returns the directory's record of a group's replicas if this node is not among them, and otherwise `None`. A standby
-/// replica is among them once it has its copy of the shard, so it may vote as soon as its log names it as a voter.
+/// Returns the directory's record of a group's replicas if this node is not among them, and otherwise `None`. The record also
+/// lists a standby, which is the second replica of a shard on two nodes and has no vote. A standby therefore does not count as
+/// removed, and may vote as soon as its log makes it a voter.
 fn placed_elsewhere(node_id: NodeId, group: GroupId, directory: &Directory) -> Option<&Replicas> {
     directory.replicas.get(&group.shard()?).filter(|replicas| !replicas.nodes.contains(&node_id))
 }
