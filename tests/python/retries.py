@@ -42,6 +42,11 @@ class Retries(Blocking):
     def allow_no_retry(self):
         self.set_constant("andante.retry.LAST_SHARE", 1)
 
+    def wait_briefly_for_a_node(self):
+        """The client waits for a node until the last share of the deadline. Its one attempt must not time out then."""
+        for module in ("nodes", "retry"):
+            self.set_constant(f"andante.{module}.LAST_SHARE", 0.99)
+
     def test_a_call_is_repeated_unchanged(self):
         client, requests = self.serve(DRAINING, Refusal(grpc.StatusCode.RESOURCE_EXHAUSTED, "OVERLOADED"), LOST, BUILT)
         self.assertEqual(call(client), BUILT)
@@ -252,14 +257,13 @@ class Retries(Blocking):
                 pass
 
     def test_without_a_node_the_error_says_why_and_that_nothing_was_done(self):
-        # The client waits for a node until the last share of the deadline. Its one attempt must not time out then.
-        for module in ("nodes", "retry"):
-            self.set_constant(f"andante.{module}.LAST_SHARE", 0.99)
+        self.wait_briefly_for_a_node()
         with self.assertRaisesRegex(andante.UnavailableError, "refused"):
             call(self.client([self.closed_port()]))
 
     def test_without_a_node_the_slate_has_no_promotion(self):
-        slate = self.client([self.closed_port()]).build_slate({"a": 1, "b": 2}, 1, deadline_s=0.05, **WHO)
+        self.wait_briefly_for_a_node()
+        slate = self.client([self.closed_port()]).build_slate({"a": 1, "b": 2}, 1, deadline_s=DEADLINE_S, **WHO)
         self.assertEqual((slate.tracks, slate.placements), (["b"], {}))
         self.assertIsInstance(slate.error, andante.UnavailableError)
 
