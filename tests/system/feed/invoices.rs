@@ -45,6 +45,34 @@ fn amount(micros: i64) -> String {
     format!("{}", micros as f64 / 1e6)
 }
 
+/// The library that shifts a node's clock. The test is skipped without it.
+fn find_faketime(test: &str) -> Option<String> {
+    let found = succeed(Command::new("sh").args(["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"]));
+    or_skip(test, found).map(|path| path.trim().to_owned())
+}
+
+fn stopped_node() -> Plays {
+    let setup = Mode { shards: 2, ..Mode::counted() }.setup(1).with_args(&["--set", "settings.close_grace_ms=0"]);
+    Plays::without_campaigns(Cluster::stopped(setup))
+}
+
+fn restart_after_march_10(plays: &mut Plays, days: i64, faketime: &str) {
+    let now_s = UNIX_EPOCH.elapsed().expect("a time after 1970").as_secs() as i64;
+    let shift = format!("{:+}", MARCH_10_S + days * 86_400 - now_s);
+    let cluster = &mut plays.cluster;
+    if cluster.members[0].pid().is_some() {
+        cluster.terminate(0);
+    }
+    cluster.members[0].env = vec![
+        ("LD_PRELOAD", faketime.into()),
+        ("FAKETIME", shift.into()),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+        ("FAKETIME_FORCE_MONOTONIC_FIX", "0".into()),
+    ];
+    cluster.restart(0);
+    plays.exits(0, "server confirm-clock");
+}
+
 struct InvoiceHistory {
     plays: Plays,
     books: [Account; 3],
@@ -54,20 +82,7 @@ struct InvoiceHistory {
 impl InvoiceHistory {
     /// Restarts the node in the second week of a month of 2027.
     fn go_to(&mut self, month: u32, faketime: &str) {
-        let now_s = UNIX_EPOCH.elapsed().expect("a time after 1970").as_secs() as i64;
-        let shift = format!("{:+}", MARCH_10_S + i64::from(month - 3) * 31 * 86_400 - now_s);
-        let cluster = &mut self.plays.cluster;
-        if cluster.members[0].pid().is_some() {
-            cluster.terminate(0);
-        }
-        cluster.members[0].env = vec![
-            ("LD_PRELOAD", faketime.into()),
-            ("FAKETIME", shift.into()),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-            ("FAKETIME_FORCE_MONOTONIC_FIX", "0".into()),
-        ];
-        cluster.restart(0);
-        self.plays.exits(0, "server confirm-clock");
+        restart_after_march_10(&mut self.plays, i64::from(month - 3) * 31, faketime);
     }
 
     fn run_campaigns(&mut self, month: u32) {
@@ -162,14 +177,12 @@ fn play(seed: u64) {
     let test = "invoices";
     show(format!("the history of invoices has the seed {seed}"));
     let Some(duckdb) = DuckDb::install(test) else { return };
-    let found = succeed(Command::new("sh").args(["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"]));
-    let Some(faketime) = or_skip(test, found) else { return };
-    let setup = Mode { shards: 2, ..Mode::counted() }.setup(1).with_args(&["--set", "settings.close_grace_ms=0"]);
-    let node = || Plays::without_campaigns(Cluster::stopped(setup.clone()));
-    let mut history = InvoiceHistory { plays: node(), books: Default::default(), rng: StdRng::seed_from_u64(seed) };
+    let Some(faketime) = find_faketime(test) else { return };
+    let mut history =
+        InvoiceHistory { plays: stopped_node(), books: Default::default(), rng: StdRng::seed_from_u64(seed) };
     let first_exported = history.rng.random_range(3..=5);
     for month in 3..=5 {
-        history.go_to(month, faketime.trim());
+        history.go_to(month, &faketime);
         if month == 3 {
             history.plays.exits(0, "cluster settings --set currency=EUR");
             history.plays.exits(0, &format!("owner set-terms --default --set credit-limit={}", amount(LIMIT_MICROS)));
@@ -193,7 +206,7 @@ fn play(seed: u64) {
     });
     service.terminate();
 
-    let lost = std::mem::replace(&mut history.plays, node());
+    let lost = std::mem::replace(&mut history.plays, stopped_node());
     history.plays.cluster.members[0].env.clone_from(&lost.cluster.members[0].env);
     history.plays.cluster.restart(0);
     if history.rng.random() {
@@ -202,7 +215,7 @@ fn play(seed: u64) {
     history.plays.exits(0, &format!("backup restore {}", lost.path("saved").display()));
     history.plays.exits(0, "cluster resume");
     history.audit(&duckdb);
-    history.go_to(6, faketime.trim());
+    history.go_to(6, &faketime);
     history.book_entries();
     history.audit_too_few_files(&duckdb);
 }
@@ -220,4 +233,30 @@ fn a_hundred_histories_equal_the_books() {
             scope.spawn(move || (first..=100).step_by(4).for_each(play));
         }
     });
+}
+
+#[test]
+fn the_list_of_months_has_an_earlier_month_that_late_plays_keep_open() {
+    let Some(faketime) = find_faketime("open months") else { return };
+    let mut plays = stopped_node();
+    restart_after_march_10(&mut plays, 21, &faketime);
+    plays.exits(0, "cluster settings --set currency=EUR");
+    plays.exits(
+        0,
+        "campaign create c --owner label --track load-0 --budget 100000000 --price 1 --end +2d --late-window 7d",
+    );
+    let billed = plays.bill(3).len();
+    plays.exits(0, "adjust setup --owner label --charge 0.50 --reason agreed");
+
+    restart_after_march_10(&mut plays, 23, &faketime);
+    let page = until("the list of months", || {
+        plays.cluster.members[0].page("/owner/statements?name=label").filter(|page| page.contains("All months"))
+    });
+    let (_, months) = page.split_once("All months").expect("the page has the list");
+    let row = |month: &str| months.split("<tr>").find(|row| row.contains(month)).unwrap_or_default();
+    for (month, due) in [("March 2027", format!(">{billed}.50\u{a0}EUR")), ("April 2027", ">0.00\u{a0}EUR".to_owned())]
+    {
+        assert!(row(month).contains(&due) && row(month).contains("Not final yet"), "{month}: {months}");
+    }
+    assert_eq!(row("February 2027"), "");
 }
