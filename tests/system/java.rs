@@ -1,6 +1,11 @@
 //! The Java client against real nodes with TLS. It is built with Debian's packages, and warnings count as errors.
 
-use std::{fs, path::PathBuf, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::LazyLock,
+};
 
 use andante_testkit::skip::or_skip;
 
@@ -44,18 +49,25 @@ const SHORT_LIVED: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 
 /// A folder of compiled classes, and the class path that runs them.
 pub(crate) struct Classes {
-    folder: tempfile::TempDir,
+    folder: PathBuf,
     path: String,
 }
 
 impl Classes {
-    /// Compiles the generated code, the client and the test programs into a folder of their own.
+    /// Compiles the generated code, the client and the test programs, once for all tests of this run.
     ///
     /// # Errors
     /// What the machine lacks.
-    pub(crate) fn build() -> Result<Self, String> {
-        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary folder");
-        let folder = dir.path().to_owned();
+    pub(crate) fn build() -> Result<&'static Self, String> {
+        static BUILT: LazyLock<Result<Classes, String>> = LazyLock::new(Classes::build_anew);
+        BUILT.as_ref().map_err(Clone::clone)
+    }
+
+    fn build_anew() -> Result<Self, String> {
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("java");
+        if folder.exists() {
+            fs::remove_dir_all(&folder).expect("the classes of an earlier run can be removed");
+        }
         let generated = folder.join("generated");
         fs::create_dir_all(&generated).expect("a folder");
         let mut path = vec![folder.clone()];
@@ -67,7 +79,7 @@ impl Classes {
         let native = format!("/usr/lib/{}-linux-gnu/jni/libnetty-tcnative.so", std::env::consts::ARCH);
         fs::copy(&native, folder.join("libnetty_tcnative.so")).map_err(|e| format!("{native}: {e}"))?;
         let path: Vec<String> = path.iter().map(|library| library.display().to_string()).collect();
-        let classes = Self { folder: dir, path: path.join(":") };
+        let classes = Self { folder, path: path.join(":") };
 
         let protos = repository("src/api/proto");
         let mut protoc = Command::new("protoc");
@@ -87,12 +99,12 @@ impl Classes {
         let mut javac = Command::new("javac");
         javac.args(SHORT_LIVED.map(|flag| format!("-J{flag}")));
         javac.args(["--release", "17", "-encoding", "UTF-8", "-proc:none", "-classpath", &self.path]).args(lints);
-        succeed(javac.arg("-d").arg(self.folder.path()).args(sources))
+        succeed(javac.arg("-d").arg(&self.folder).args(sources))
     }
 
     pub(crate) fn program(&self, class: &str) -> Command {
         let mut java = Command::new("java");
-        java.args(SHORT_LIVED).arg(format!("-Djava.library.path={}", self.folder.path().display()));
+        java.args(SHORT_LIVED).arg(format!("-Djava.library.path={}", self.folder.display()));
         java.args(["-classpath", &self.path, class]);
         java
     }
@@ -115,7 +127,7 @@ fn no_call_from_java_fails_while_a_node_dies_and_comes_back() {
     drop(desk);
 
     let mut nodes = Nodes::start();
-    let example = classes.folder.path().join("Example.java");
+    let example = classes.folder.join("Example.java");
     // On a busy machine, a virtual machine that has just started needs more than the default deadline to connect.
     let patient = nodes.example("java").replace("HoldOut.NONE)", "HoldOut.NONE, Duration.ofMinutes(1))");
     fs::write(&example, patient).expect("writes");
