@@ -28,7 +28,7 @@ step_build_checked() { cargo_checked build --bin andante; }
 step_build_system() { second_step --no-run; }
 
 # These tests of the second step only compute. They never wait for real time, so they may run at idle priority.
-offline_tests=(large_markets:: shocked_markets::)
+offline_tests=(large_markets:: shocked_markets:: small_markets::)
 
 step_offline_tests() { second_step --no-fail-fast -- "${offline_tests[@]}"; }
 step_system_tests() { second_step --no-fail-fast -- --test-threads 4 "${offline_tests[@]/#/--skip=}"; }

@@ -23,6 +23,7 @@ mod plain_stub;
 mod python;
 mod sandbox;
 mod shocked_markets;
+mod small_markets;
 mod stops;
 mod storage;
 mod terminal;
