@@ -172,7 +172,7 @@ impl Host {
 
     /// The shard of a hashed key. Wait-free.
     pub fn shard_of(&self, key_hash: u64) -> ShardId {
-        debug_assert_eq!(self.buckets.len(), usize::from(BUCKETS));
+        assert_eq!(self.buckets.len(), usize::from(BUCKETS));
         ShardId(u32::from(self.buckets[usize::from(bucket_of(key_hash))]))
     }
 

@@ -39,8 +39,8 @@ fn build_without_syncs() -> PathBuf {
     cargo.args(["build", "--locked", "--bin", "andante", "--examples"]);
     // Only the finished program goes to the target folder. The intermediate files are those of the tests.
     cargo.arg("--target-dir").arg(&target).env("CARGO_BUILD_BUILD_DIR", scratch.parent().expect("the build folder"));
-    // With a profile setting of its own, this crate and its dependents get other file names than the ordinary ones.
-    cargo.args(["--config", "profile.dev.package.andante-storage.codegen-units=8"]);
+    // The variable works only with debug assertions. They also give this crate and its dependents other file names.
+    cargo.args(["--config", "profile.dev.package.andante-storage.debug-assertions=true"]);
     // Cargo sets these variables for a test, and some build scripts run again when they change.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix))
