@@ -108,7 +108,7 @@ impl Executor {
         let reports = self.cell.inbox().take_reports();
         // Ask this before `begin_step`, which resets the count of takes.
         let runs_out = self.cell.schedule().runs_out(at);
-        // The other nodes' opportunities only help to time the next step. `traffic` is that of this cell alone.
+        // The other nodes' opportunities only help to time the next step. `traffic` counts only this node's requests.
         let reported = reports.iter().map(|report| self.cell.schedule().weigh(&report.seen)).sum();
         let traffic = self.cell.schedule().begin_step(at.monotonic_ms, reported);
         let allowance = self.cell.tokens().block().map(|block| OwnAllowance {

@@ -374,7 +374,7 @@ impl Controller {
         let mut traffic = self.sharing.learn(seen.traffic, &seen.reports);
         self.sharing.forget_lost(campaign);
         self.unsaved += candidates_to_save(&traffic);
-        // Checkpoints carry a running total, which must not fall below the one in the book.
+        // The next checkpoint stores this total of displaced tracks, so it must not be lower than the stored total.
         self.displaced = self.displaced.saturating_add(traffic.displaced).max(campaign.counters.displaced);
         if traffic.opportunities > 0 {
             self.last_traffic_ms = now_ms;

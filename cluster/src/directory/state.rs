@@ -76,7 +76,7 @@ pub(crate) fn same_nodes(some: &[NodeId], others: &[NodeId]) -> bool {
 /// Where a shard is, and its target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Replicas {
-    /// Its voters and its standby, as its leader last confirmed them.
+    /// The nodes that hold the shard, as the shard's leader last confirmed them. They include a standby, which has no vote.
     pub nodes: Vec<NodeId>,
     /// The nodes that are to hold it (its target), the preferred leader first; never empty.
     pub target: Vec<NodeId>,

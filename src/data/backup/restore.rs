@@ -26,7 +26,7 @@ const CONCURRENT_BATCHES: usize = 4;
 pub struct Restored {
     /// What was brought back.
     pub backup: Verified,
-    /// The number that tells this cluster from the one that made the backup. It is unrelated to a campaign's incarnation.
+    /// A number that distinguishes the restored cluster from the one that made the backup.
     pub incarnation: u64,
     /// The number of shards in the new cluster.
     pub shards: u32,

@@ -53,7 +53,7 @@ struct Traffic {
     window: StepCounts,
     /// For each step, the cause from the node and the surface that have lost most, with the weight of that loss.
     causes: [(u64, String); STEPS],
-    /// Whether that loss of placements is intended, because the campaigns want none or a limit allows no more.
+    /// Whether few placements are expected, because the campaigns want none or the surface has reached a limit on promotion.
     is_loss_intended: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A market on the cluster's own pacing code. Larger ones need optimised code, and are in the repository's `tests/system`.
+//! Simulates a market with one campaign. Larger markets need optimised code, so their tests are in `tests/system`.
 
 use andante_tools::market::{Options, run};
 

@@ -16,7 +16,7 @@ use andante_api::v1::{DeliveryCheck, DeliveryCondition};
 /// The name of the condition that a check of `campaign explain` is about.
 pub fn condition(check: &DeliveryCheck) -> String {
     match check.condition() {
-        // The API's name for this condition is part of users' generated code, so it cannot change.
+        // Offers no longer exist, but the API keeps this name because users' programs refer to it.
         DeliveryCondition::OffersClaimed => "scores followed".to_owned(),
         other => json::name(other).to_lowercase().replace('_', " "),
     }

@@ -45,7 +45,7 @@ fn amount(micros: i64) -> String {
     format!("{}", micros as f64 / 1e6)
 }
 
-/// The library that shifts a node's clock. The test is skipped without it.
+/// Returns the path of libfaketime, which shifts a node's clock. If it is missing, the test is skipped.
 fn find_faketime(test: &str) -> Option<String> {
     let found = succeed(Command::new("sh").args(["-c", "ls /usr/lib/*/faketime/libfaketimeMT.so.1"]));
     or_skip(test, found).map(|path| path.trim().to_owned())

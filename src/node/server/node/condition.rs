@@ -57,7 +57,7 @@ impl OwnCondition {
         self.topology.get_or_init(|| Arc::downgrade(topology));
     }
 
-    /// Sets all but the CPU time, the recent calls and the state of a restore, which are read when somebody asks.
+    /// Stores the latest sample. The CPU time, the recent calls and the state of a restore are read anew for each request.
     pub(super) fn set(&self, condition: Condition) {
         *self.sampled.lock() = condition;
     }
