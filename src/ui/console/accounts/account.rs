@@ -141,8 +141,11 @@ pub(super) async fn send(mut visit: Visit, form: Fields) -> Answer {
             }
             if let Call::CreateToken(request) = &call {
                 let trial = visit.client.add_owner(AddOwnerRequest { dry_run: true, ..request.clone() }).await;
-                // If the trial fails, the real call will show the error.
-                review.warnings.extend(Message::all(&trial.unwrap_or_default().warnings));
+                let warnings = match trial {
+                    Ok(trial) => trial.warnings,
+                    Err(error) => vec![format!("the token could not be checked: {}", Failure::from(error))],
+                };
+                review.warnings.extend(Message::all(&warnings));
             }
             let hidden = Fields(form.0.iter().filter(|(name, _)| name != "step").cloned().collect());
             return Ok(Review { action: PATH, hidden, ..review }.show(&visit, &form, &state.version()));
