@@ -100,7 +100,7 @@ async fn a_pause_reaches_a_node_without_the_replica_long_before_its_next_call() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_restrictions_a_track_within_a_second_although_it_has_no_replica_of_the_tracks_shard() {
+async fn a_leader_restricts_a_track_within_a_second_although_it_has_no_replica_of_the_tracks_shard() {
     let mut trio = Trio::with(SHARDS, Settings::default()).await;
     for _ in 0..NODES {
         trio.add().await;
@@ -134,7 +134,7 @@ async fn a_leader_restrictions_a_track_within_a_second_although_it_has_no_replic
     put(false).await;
     let changed = Instant::now();
     let shard = leader.shard(leader.host().shard_of(campaign_key("a"))).expect("all shards are there");
-    trio.until("the track is barred", |_| shard.book().campaigns_with_restrictions().next().is_some()).await;
+    trio.until("the track is restricted", |_| shard.book().campaigns_with_restrictions().next().is_some()).await;
     assert!(changed.elapsed() < Duration::from_secs(1), "{:?}", changed.elapsed());
 }
 

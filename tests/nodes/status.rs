@@ -6,9 +6,11 @@ use andante_api::v1::{
     slate_service_client::SlateServiceClient,
 };
 use andante_campaign::{
+    backup::LedgersDigest,
     book::Book,
     proto::{CloseExpired, Command, FeedCommand, command::Kind, feed_command::Action},
 };
+use andante_client::{Client, ClientConfig};
 use andante_cluster::{Machine as _, ShardId, host::Leadership, placement::fitness::Unfit};
 use andante_status::why_not_stop;
 use andante_testkit::{
@@ -17,7 +19,7 @@ use andante_testkit::{
     slates,
     trio::{Trio, WAIT_MAX, streamed},
 };
-use andante_virtual_time::wait_a_moment;
+use andante_virtual_time::{caller_env, wait_a_moment};
 use prost::Message as _;
 use tonic::transport::Channel;
 
@@ -77,6 +79,28 @@ async fn a_new_status_has_the_latest_backup_and_callers_that_accept_an_older_one
     }
     assert_eq!(status(&served.channel, u32::MAX).await, first);
     assert_eq!(status(&served.channel, 0).await.backups, expected);
+    served.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_shows_the_begin_and_the_end_of_a_restore_at_once() {
+    let served = Served::start().await;
+    let client = Client::connect(caller_env(), ClientConfig::new([served.grpc.to_string()])).expect("a client");
+    let is_restoring = async || status(&served.channel, 0).await.verdict.contains("being restored");
+    let backup_id = vec![1; 16];
+    let begin = v1::BeginRestoreRequest {
+        backup_id: backup_id.clone(),
+        incarnation: 1,
+        next_incarnation: 2,
+        settings: client.cluster_settings().await.expect("has settings").settings,
+        ..Default::default()
+    };
+    client.begin_restore(&begin).await.expect("begins");
+    assert!(is_restoring().await);
+
+    let digest = LedgersDigest::default().to_bytes().into();
+    client.finish_restore(&v1::FinishRestoreRequest { backup_id, campaigns: 0, digest }).await.expect("finishes");
+    assert!(!is_restoring().await);
     served.stop().await;
 }
 

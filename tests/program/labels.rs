@@ -139,8 +139,6 @@ fn reports_changes_blocks_and_terms_survive_a_backup_and_a_used_up_campaign_is_n
 
     let restored = Desk::new();
     restored.run(&format!("backup restore {backup}"));
-    let (_, status) = restored.attempt("cluster status");
-    assert!(status.contains("shard") && !status.contains("being restored"), "{status}");
     assert_eq!(money(&restored), money(&desk));
     restored.run("owner pay =o 5.00 --reference first");
     let (code, said) =
