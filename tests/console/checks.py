@@ -17,6 +17,13 @@ AXE = """async (only) => {
   return found.violations.map((rule) => `${rule.id}: ${rule.nodes[0].html} ${rule.nodes[0].failureSummary}`);
 }"""
 
+# The rows that have the same elements and classes as an earlier row of their table. Axe needs seconds for a long table.
+REPEATED_ROWS = """() => [...document.querySelectorAll("tbody")].flatMap((table) => {
+  const describe = (element) => [element.tagName, element.classList, element.textContent === ""];
+  const shapes = [...table.rows].map((row) => [row, ...row.querySelectorAll("*")].map(describe).join());
+  return [...table.rows].filter((_, index) => shapes.indexOf(shapes[index]) < index);
+})"""
+
 # The controls that the keyboard cannot reach, or whose focus cannot be seen. A key press must come first, because a
 # browser shows the focus only to users of the keyboard.
 UNREACHABLE = """() => [...document.querySelectorAll("a, button, input, select, textarea, summary, [tabindex='0']")]
@@ -77,6 +84,8 @@ class Tab:
         # Folded sections have to pass too.
         folds = page.evaluate_handle("[...document.querySelectorAll('details:not([open])')]")
         folds.evaluate("(folds) => folds.forEach((fold) => (fold.open = true))")
+        repeated = page.evaluate_handle(REPEATED_ROWS)
+        repeated.evaluate("(rows) => rows.forEach((row) => (row.style.display = 'none'))")
         page.evaluate(AXE_SCRIPT)
         for violation in page.evaluate(AXE, None):
             self.fault(f"axe, wide and light: {violation}")
@@ -87,6 +96,7 @@ class Tab:
         page.emulate_media(color_scheme="dark")
         for violation in page.evaluate(AXE, ["color-contrast", "scrollable-region-focusable"]):
             self.fault(f"axe, narrow and dark: {violation}")
+        repeated.evaluate("(rows) => rows.forEach((row) => (row.style.display = ''))")
         if (width := page.evaluate("document.documentElement.scrollWidth")) > NARROW["width"]:
             self.fault(f"the page is {width} pixels wide on a phone")
         page.set_viewport_size(WIDE)
