@@ -1,5 +1,11 @@
 # The steps that `full` adds. They repeat a check with more seeds, have time limits, or need another build.
 
+# This repeats the demo and the first step of the tests, in the unoptimised build that the README's readers get.
+step_unoptimised() {
+    cargo run --locked -- demo --seconds 8 --json --report "$target/demo.html"
+    cargo test --locked --workspace --no-fail-fast
+}
+
 step_all_seeds() {
     "$target/checked/andante-chaos" ci --out "$target/chaos-failures"
     "$target/checked/andante-chaos" gate --seeds 1..5

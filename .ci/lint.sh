@@ -60,10 +60,3 @@ step_deny() {
     needs "$tools/bin/cargo-deny" "the licences and sources of the dependencies" \
         "$tools/bin/cargo-deny" --config .cargo/deny.toml --locked check bans licenses sources
 }
-
-# Clippy denies warnings here. RUSTFLAGS would do that too, but would compile every dependency again.
-step_clippy() {
-    cargo clippy --locked --workspace --all-targets -- -D warnings
-    # --all-targets leaves out the targets with `test = false`.
-    cargo clippy --locked --workspace --test system -- -D warnings
-}

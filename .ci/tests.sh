@@ -1,31 +1,31 @@
 # The steps that build and test every change.
 
-# This builds what the README's first command runs.
-step_build() { cargo build --locked; }
-step_build_tests() { cargo test --locked --workspace --no-run; }
+# With these options, `cargo test` takes the settings of the profile `checked`, so one build serves all checks. Under its own
+# name, that profile would compile every library again in a folder of its own. The profile `test` shares the libraries of
+# `dev`, and the link sends its finished programs to target/checked.
+as_checked=(
+    --locked --config 'profile.test.inherits="checked"' --config "build.rustc-workspace-wrapper='$PWD/.ci/compile'"
+    --config "build.build-dir='$target'" --target-dir "$target/ci-checked"
+)
+mkdir -p "$target/checked" "$target/ci-checked"
+ln -sfn ../checked "$target/ci-checked/debug"
+
+# This builds the programs and the tests of both steps. It also builds empty tests for the targets with `test = false`, so
+# that .ci/compile lints them.
+build_all() { cargo test --workspace --lib --bins --test '*' --no-run "${as_checked[@]}" "$@"; }
+
+step_build() { build_all; }
+
+# Cargo repeats the warnings of Clippy and of the compiler, without compiling anything again.
+step_clippy() { build_all --config 'build.warnings="deny"'; }
 
 # This is the README's test command.
-step_tests() { cargo test --workspace --no-fail-fast; }
+step_tests() { cargo test --workspace --no-fail-fast "${as_checked[@]}"; }
 
 # The demo exits with 1 if a promise was broken.
-step_demo() { "$target/debug/andante" demo --seconds 8 --json --report "$target/demo.html"; }
+step_demo() { "$target/checked/andante" demo --seconds 8 --json --report "$target/demo.html"; }
 
-# Runs a command of Cargo with the settings of the profile `checked`. Under its own name, that profile would compile every
-# library again in a folder of its own. The profile `test` shares the libraries of `dev`, and the link sends its finished
-# programs to target/checked.
-cargo_checked() {
-    mkdir -p "$target/checked" "$target/ci-checked"
-    ln -sfn ../checked "$target/ci-checked/debug"
-    cargo "$1" --locked --workspace --profile test --config 'profile.test.inherits="checked"' \
-        --config "build.build-dir='$target'" --target-dir "$target/ci-checked" "${@:2}"
-}
-
-second_step() { cargo_checked test --test system "$@"; }
-
-step_build_checked() { cargo_checked build --bin andante; }
-
-# This also builds the simulator and its driver.
-step_build_system() { second_step --no-run; }
+second_step() { cargo test --workspace --test system "${as_checked[@]}" "$@"; }
 
 # These tests of the second step only compute. They never wait for real time, so they may run at idle priority.
 offline_tests=(large_markets:: shocked_markets:: small_markets::)

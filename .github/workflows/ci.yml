@@ -24,7 +24,8 @@ defaults:
     shell: bash
 
 jobs:
-  # The job `checked` has the steps that use the optimised build, and the job `dev` has the others.
+  # The job `checked` has the steps that use the optimised build, and the job `dev` has the others. That job has time
+  # to spare, so it runs the step `unoptimised` for every change.
   check:
     strategy:
       fail-fast: false
@@ -71,7 +72,8 @@ jobs:
         run: |
           mapfile -t steps < <(awk -v tier="$TIER" -v build="$BUILD" '
             /^#/ { next }
-            ($2 == "always" || $2 == tier) && (/build-checked/ ? "checked" : "dev") == build { print $1 }' .ci/steps)
+            $1 == "unoptimised" { $2 = "always" }
+            ($2 == "always" || $2 == tier) && (/(^| )build( |$)/ ? "checked" : "dev") == build { print $1 }' .ci/steps)
           bash .ci/run "${steps[@]}"
       # The other checks compile the client against Debian's gRPC, which is older than the version in its POM.
       - name: Build the Java client with Maven

@@ -43,10 +43,10 @@ async fn a_short_day_with_a_crash_and_a_restart_keeps_every_promise() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_load_that_the_machine_does_not_sustain_is_shed_and_the_day_keeps_its_length() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Options { seconds: 5, requests_per_s: Some(10_000), nodes: 1, seed: 1 };
+    let options = Options { seconds: 5, requests_per_s: Some(30_000), nodes: 1, seed: 1 };
     let outcome = demo::run(options, &env, dir.path(), Arc::new(Progress::default())).await.unwrap();
     let verdict = &outcome.verdict;
     assert!(verdict.ok, "{verdict}");
-    assert_eq!(verdict.requests + verdict.dropped_requests, 50_000, "{verdict}");
-    assert!(verdict.dropped_requests > 0 && verdict.to_string().contains("instead of 10000 planned"), "{verdict}");
+    assert_eq!(verdict.requests + verdict.dropped_requests, 150_000, "{verdict}");
+    assert!(verdict.dropped_requests > 0 && verdict.to_string().contains("instead of 30000 planned"), "{verdict}");
 }
