@@ -23,7 +23,11 @@ use std::{
 
 use andante_actor::shard::Shard;
 use andante_base::feature::FEATURE_LEVEL;
-use andante_cluster::directory::{Directory, StepState};
+use andante_cluster::{
+    NodeId, ShardId,
+    directory::{Directory, StepState},
+    host::Leadership,
+};
 use andante_server::node::Node;
 use turmoil::Sim;
 
@@ -95,6 +99,8 @@ pub struct World {
     pub sabotage: Arc<Sabotage>,
     /// Faults so far, by name.
     pub faults: BTreeMap<String, FaultCount>,
+    /// When a node last crashed while it led a shard. The oracles miss a leadership that begins in the tick of the crash.
+    pub led_at_crash_ms: BTreeMap<(NodeId, ShardId), u64>,
     /// What faults draw while they last.
     pub dice: Dice,
     /// The network and the hosts' runtimes.
@@ -185,6 +191,7 @@ impl World {
             copies: 0,
             agenda: Vec::new(),
             faults: BTreeMap::new(),
+            led_at_crash_ms: BTreeMap::new(),
             down: vec![false; nodes.len()],
             snapshot_traps: vec![None; nodes.len()],
             snapshot_crashes: vec![0; nodes.len()],
@@ -425,10 +432,17 @@ impl World {
     }
 
     fn cut_power(&mut self, slot: &NodeSlot) {
+        let now_ms = self.now_ms();
+        if let Some(node) = slot.running() {
+            for shard in node.shards() {
+                if matches!(*node.host().leadership(shard.id).borrow(), Leadership::Leader { .. }) {
+                    self.led_at_crash_ms.insert((node.info().node_id, shard.id), now_ms);
+                }
+            }
+        }
         slot.release();
         let crash = slot.disks().crash(&self.dice);
         self.sim.crash(&*slot.name);
-        let now_ms = self.now_ms();
         self.monitor.node_event(slot.position, &NodeEvent::Crashed(crash), now_ms);
     }
 

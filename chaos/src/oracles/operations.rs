@@ -157,6 +157,9 @@ impl Operations {
                 && directory.operation_on(ShardId(step.shard)).is_none_or(|(_, next)| !next.is_under_way());
             let hindered_ms = step.to_ids.first().and_then(|heir| self.hindered_ms.get(heir));
             let was_hindered = hindered_ms.is_some_and(|at_ms| at_ms + KNOWN_WITHIN_MS >= begun_ms);
+            let crash_ms =
+                step.to_ids.first().and_then(|heir| world.led_at_crash_ms.get(&(*heir, ShardId(step.shard))));
+            let has_led = self.led.contains(&(id, at)) || crash_ms.is_some_and(|at_ms| *at_ms >= begun_ms);
             match step.state() {
                 StepState::Done if is_untouched && !here.settled() => {
                     return Err(format!(
@@ -169,7 +172,7 @@ impl Operations {
                 StepState::Done if !step.note.is_empty() && was_hindered => {
                     self.markers.hit("transfer-to-unfit-node-skipped")
                 }
-                StepState::Done if !self.led.contains(&(id, at)) && !is_led(world, step) => {
+                StepState::Done if !has_led && !is_led(world, step) => {
                     return Err(format!("operation {id} reports a leadership as transferred, but it is not: {step:?}"));
                 }
                 StepState::Done if world.running().all(|(_, node)| node.host().sync_time() >= SLOW_SYNC) => {
