@@ -99,7 +99,8 @@ pub struct World {
     pub sabotage: Arc<Sabotage>,
     /// Faults so far, by name.
     pub faults: BTreeMap<String, FaultCount>,
-    /// When a node last crashed while it led a shard. The oracles miss a leadership that begins in the tick of the crash.
+    /// When a node last crashed as the leader of a shard. Oracles inspect the nodes only between ticks, so they need
+    /// this record if a node becomes the leader and crashes within one tick.
     pub led_at_crash_ms: BTreeMap<(NodeId, ShardId), u64>,
     /// What faults draw while they last.
     pub dice: Dice,
