@@ -35,6 +35,8 @@ fn each_form_needs_its_review_counts_once_and_undoes_no_later_change() {
     assert!(seller.post("/owners/new", "name=fjrod&step=review").body.contains("nearly matches the known owner"));
 
     let account = "/owner/account";
+    let refused = seller.post(account, "name=Fjord&do=token").body;
+    assert!(refused.contains("The token could not be checked"), "{refused}");
     let pay = |amount: &str| review(&seller, account, &format!("name=fjord&do=payment&reference=i-1&amount={amount}"));
     let wrong = pay("1200");
     assert_eq!(owner()["paid_micros"], 0);
