@@ -103,14 +103,24 @@ fn two_commands_lead_to_a_label_that_a_mistyped_name_cannot_imitate() {
 
 #[test]
 fn the_preview_of_the_defaults_names_the_labels_that_would_lose_their_credit() {
-    let node = Guarded::start();
+    let mut node = Guarded::start();
+    node.cluster.kill(0);
+    let secret = ("ANDANTE_SIGN_ON_SECRET_FILE", "secret", "0123456789abcdef-secret-of-the-proxy");
+    let groups = ("ANDANTE_SIGN_ON_GROUPS_FILE", "groups", "[label]\nroles = ['campaign']\nowners = ['signed-on']");
+    for (key, file, text) in [secret, groups] {
+        let path = node.cluster.dir().join(file);
+        fs::write(&path, text).expect("the folder can be written");
+        node.cluster.members[0].env.push((key, path.into()));
+    }
+    node.cluster.restart(0);
     node.run("cluster settings --set restrict_labels=false");
+    node.run("owner set-terms without-access --set min-price=0.02");
     node.run("owner set-terms limited --set credit-limit=5.00");
     node.run("owner set-terms trusted --set credit-limit=none");
     node.run("owner set-terms priced --set min-price=0.02");
     node.run("access token create all --role campaign --owner bare --owner limited --owner priced --owner trusted");
     let preview = node.run("cluster setup");
-    assert!(preview.contains("no credit limit yet: bare, priced\n"), "{preview}");
+    assert!(preview.contains("no credit limit yet: bare, priced, signed-on\n"), "{preview}");
 
     node.run("owner set-terms --default --set credit-limit=9.00");
     let preview = node.run("cluster setup");

@@ -14722,6 +14722,10 @@ pub struct ListOwnersRequest {
     /// If this is set, each page keeps only the owners that have a payment with this reference.
     #[prost(string, tag = "6")]
     pub payment_reference: ::prost::alloc::string::String,
+    /// Whether to list exactly the owners that an access token or a group of the called node's sign-on is bound to. It takes
+    /// precedence over `all_known`.
+    #[prost(bool, tag = "7")]
+    pub only_bound: bool,
 }
 /// The response of ListOwners.
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

@@ -1,6 +1,6 @@
 //! `andante cluster setup`.
 
-use std::{collections::BTreeSet, process::ExitCode};
+use std::process::ExitCode;
 
 use andante_api::{minor_unit, v1};
 use andante_base::settings::{ClusterSettings, Currency, Value};
@@ -67,7 +67,7 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
             let labels = labels_without_limit(&client).await?;
             if !labels.is_empty() {
                 let named = first_of(&labels, LABELS_NAMED);
-                Output::line(&format!("These labels have an access token, but no credit limit yet: {named}"))?;
+                Output::line(&format!("These labels have no credit limit yet: {named}"))?;
             }
         }
         applied = args.yes || output.confirm("Apply them?".to_owned()).await? == Some(true);
@@ -80,23 +80,16 @@ pub(super) async fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The owners with an access token for which nobody has chosen a credit limit, not even "none".
+/// The owners with an access token or a sign-on group for which nobody has chosen a credit limit, not even "none".
 async fn labels_without_limit(client: &Client) -> anyhow::Result<Vec<String>> {
     let has_chosen_limit = |owner: &v1::Owner| {
         owner.limit_micros.is_some() || owner.own_terms.is_some_and(|terms| terms.credit_limit_micros.is_some())
     };
-    let listed = terms::all_owners(client, v1::ListOwnersRequest::default()).await?;
+    let listed = terms::all_owners(client, v1::ListOwnersRequest { only_bound: true, ..Default::default() }).await?;
     if listed.defaults.as_ref().is_some_and(has_chosen_limit) {
         return Ok(Vec::new());
     }
-    let tokens = client.list_tokens(v1::ListTokensRequest {}).await?.access_tokens;
-    let mut labels: BTreeSet<String> = tokens.into_iter().flat_map(|token| token.owners).collect();
-    for owner in &listed.owners {
-        if has_chosen_limit(owner) {
-            labels.remove(&owner.name);
-        }
-    }
-    Ok(labels.into_iter().collect())
+    Ok(listed.owners.into_iter().filter(|owner| !has_chosen_limit(owner)).map(|owner| owner.name).collect())
 }
 
 /// The currency that the cluster should have. It stays unnamed if the operator gives none.

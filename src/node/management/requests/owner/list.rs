@@ -112,15 +112,9 @@ async fn candidates(
 ) -> Vec<OwnerRecord> {
     let after = &*request.page_token;
     let mut page: BTreeMap<String, Option<OwnerRecord>> = BTreeMap::new();
-    if request.all_known || !request.search.is_empty() {
+    if request.only_bound || request.all_known || !request.search.is_empty() {
         let search = fold(request.search.trim());
-        let mut names: BTreeSet<String> = management.owner_names(request.all_known).await;
-        if request.all_known {
-            // If a shard does not answer, the reply lacks the balances too.
-            let optional_deadline = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
-            let adjusted = Box::pin(management.accounts.adjusted_owners(optional_deadline)).await.unwrap_or_default();
-            names.extend(adjusted.iter().map(|name| owners::normal(name).into_owned()));
-        }
+        let names = requested_names(management, request, deadline).await;
         for name in names.into_iter().filter(|name| **name > *after) {
             checkpoint().await;
             if page.len() == limit {
@@ -137,4 +131,23 @@ async fn candidates(
         page.extend(set_up.into_iter().map(|record| (record.name.clone(), Some(record))));
     }
     page.into_iter().take(limit).map(|(name, found)| found.unwrap_or_else(|| record(management, &name))).collect()
+}
+
+/// All names among which a request searches.
+async fn requested_names(
+    management: &Management,
+    request: &v1::ListOwnersRequest,
+    deadline: Instant,
+) -> BTreeSet<String> {
+    if request.only_bound {
+        return management.access.bound_owners().iter().map(|name| owners::normal(name).into_owned()).collect();
+    }
+    let mut names = management.owner_names(request.all_known).await;
+    if request.all_known {
+        // If a shard does not answer, the reply lacks the balances too.
+        let optional_deadline = part_of(deadline).min(Instant::now() + OPTIONAL_WAIT);
+        let adjusted = Box::pin(management.accounts.adjusted_owners(optional_deadline)).await.unwrap_or_default();
+        names.extend(adjusted.iter().map(|name| owners::normal(name).into_owned()));
+    }
+    names
 }
