@@ -98,8 +98,9 @@ impl InvoiceHistory {
         }
     }
 
-    /// Books each kind of entry twice, for random owners.
-    fn book_entries(&mut self) {
+    /// Books each kind of entry twice, for random owners. Returns the owners that got an entry.
+    fn book_entries(&mut self) -> Vec<&'static str> {
+        let mut booked = Vec::new();
         for kind in ["pay", "correct", "pay", "cancel", "charge", "credit"].repeat(2) {
             let at = self.rng.random_range(0..OWNERS.len());
             let owner = OWNERS[at];
@@ -123,7 +124,9 @@ impl InvoiceHistory {
                 (_, None) => continue,
             };
             self.plays.exits(0, &command);
+            booked.push(owner);
         }
+        booked
     }
 
     fn audit(&self, duckdb: &DuckDb) {
@@ -155,21 +158,25 @@ impl InvoiceHistory {
     }
 
     /// Removes the export's first day, which has the first entries of all accounts, and then the cluster's balances.
-    fn audit_too_few_files(&self, duckdb: &DuckDb) {
+    /// Without both, the query can know only the owners that have an entry on a later day.
+    fn audit_too_few_files(&self, duckdb: &DuckDb, booked_later: &[&str]) {
         fs::write(self.plays.path("owners.json"), self.plays.exits(0, "owner list --json").0).expect("writes");
         self.plays.exits(0, "feed run export --once");
         let sql = guide_query("Invoices, payments and balances.");
-        let assert_warnings = |expected: &str| {
+        let assert_warnings = |expected: &str, owners: &[&str]| {
             let rows = duckdb.query(self.plays.cluster.dir(), sql);
-            let warns = |row: &&Value| row["warning"].as_str().is_some_and(|warning| warning.starts_with(expected));
-            assert_eq!(rows.iter().filter(warns).count(), OWNERS.len(), "{rows:?}");
+            let warns = |row: &Value| row["warning"].as_str().is_some_and(|warning| warning.starts_with(expected));
+            assert!(rows.iter().all(warns), "{rows:?}");
+            for owner in owners {
+                assert_eq!(rows.iter().filter(|row| row["owner"] == *owner).count(), 1, "{owner}: {rows:?}");
+            }
         };
         let days = fs::read_dir(self.plays.path("export/feed/v1")).expect("lists");
         let first = days.map(|day| day.expect("a folder").path()).min().expect("the export has a day");
         fs::remove_dir_all(first).expect("removes");
-        assert_warnings("incomplete files");
+        assert_warnings("incomplete files", &OWNERS);
         fs::remove_file(self.plays.path("owners.json")).expect("removes");
-        assert_warnings("unchecked");
+        assert_warnings("unchecked", booked_later);
     }
 }
 
@@ -216,8 +223,8 @@ fn play(seed: u64) {
     history.plays.exits(0, "cluster resume");
     history.audit(&duckdb);
     history.go_to(6, &faketime);
-    history.book_entries();
-    history.audit_too_few_files(&duckdb);
+    let booked_later = history.book_entries();
+    history.audit_too_few_files(&duckdb, &booked_later);
 }
 
 #[test]
