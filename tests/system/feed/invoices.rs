@@ -158,7 +158,8 @@ impl InvoiceHistory {
     }
 
     /// Removes the export's first day, which has the first entries of all accounts, and then the cluster's balances.
-    /// Without both, the query can know only the owners that have an entry on a later day.
+    /// The query must warn after each removal. After the second one, it only has to list the owners in `booked_later`,
+    /// because the remaining files may not name the others.
     fn audit_too_few_files(&self, duckdb: &DuckDb, booked_later: &[&str]) {
         fs::write(self.plays.path("owners.json"), self.plays.exits(0, "owner list --json").0).expect("writes");
         self.plays.exits(0, "feed run export --once");
